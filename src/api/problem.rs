@@ -66,10 +66,6 @@ pub struct Problem {
     /// With status 413: the limit or the capacity, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available_bytes: Option<u64>,
-    /// With status 413: true if the limit is this node's own, so that a node with more memory may accept
-    /// the request. Absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not", rename = "node_limit")]
-    pub is_node_limit: bool,
     /// Methods with which this cover would hold the secret, the hardest to detect first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fits: Option<Vec<MethodCapacity>>,

@@ -75,7 +75,7 @@ pub fn assess_unverified(results: Vec<StatusResult>) -> HealthReport {
                 format!("HTTP status {status}; if that is your node, name it with --servers");
             Err(ClientError::BadResponse { server, cause })
         }
-        Err(ClientError::BadResponse { server, .. } | ClientError::NodeTooSmall { server, .. }) => {
+        Err(ClientError::BadResponse { server, .. }) => {
             Err(ClientError::BadResponse { server, cause: "it is no status".to_owned() })
         }
         Err(error) => Err(error),

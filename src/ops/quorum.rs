@@ -28,7 +28,7 @@ pub fn require(
     };
     let client =
         Client::new(servers.clone(), policy, stop.clone()).on_slow_request(on_slow_request);
-    let read = client.records(0, &RecordFilter::default(), None, 1, Consistency::Linearizable);
+    let read = client.records(&RecordFilter::default(), None, 1, Consistency::Linearizable);
     match read.map_err(|error| error.last) {
         Err(error @ ClientError::NoQuorum { .. }) => Err(error),
         _ => Ok(()),

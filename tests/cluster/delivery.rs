@@ -14,6 +14,7 @@ use stegcluster_stego::default_cover;
 use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
 
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
+const RELEASED_PHOTO: &[u8] = include_bytes!("../releases/0.4.0/original.jpg");
 const MARK: &str = "$S mark kit --for-file list --out new/out";
 
 /// A cluster, and a directory in which `kit` has an image.
@@ -73,9 +74,11 @@ fn repeated_run_makes_only_the_missing_copies() {
     assert!(manifest.contains("\n\"Weber, Tom\",t@x.org,\"Weber, Tom/a.png\","), "{manifest}");
 
     // This is what a run leaves if it is killed before it writes a recorded copy.
-    office.expect(&format!("mv new/out/ida/a.png lost; {MARK}; cmp lost new/out/ida/a.png"), 0, "");
-    assert_eq!(office.expect("cat new/out/manifest.csv", 0, ""), manifest);
-    assert_eq!(office.records(), 2);
+    office.expect(&format!("rm new/out/ida/a.png; {MARK}"), 0, "(1 copy, 0 weak)");
+    let again = office.expect("cat new/out/manifest.csv", 0, "\nida,,ida/a.png,");
+    assert_eq!(again.lines().count(), 3);
+    assert_eq!(again.lines().nth(1), manifest.lines().nth(1));
+    assert_eq!(office.records(), 3);
 
     let other_list = "$S mark kit --for-file - --out new/out";
     office.expect(&format!("{} | {other_list}", list("u@x.org")), 1, "address t@x.org, not");
@@ -84,6 +87,39 @@ fn repeated_run_makes_only_the_missing_copies() {
     let swap = "cp new/out/Weber*/a.png new/out/ida";
     office.expect(&format!("{swap}; {MARK}"), 1, "a copy for Weber, Tom; do not send it to ida");
     assert!(!office.expect("cat new/out/manifest.csv", 0, "Weber").contains("ida/a.png"));
+}
+
+#[test]
+fn rows_of_existing_copies_outlast_any_change_of_the_files() {
+    let office = Office::new();
+    let rate = |comment: &[u8; 1]| {
+        let (start, rest) = RELEASED_PHOTO.split_at(2);
+        let rated = [start, b"\xff\xfe\0\x03", comment, rest].concat();
+        fs::write(office.dir.path().join("kit/b.jpg"), rated).unwrap();
+    };
+    let manifest = || office.expect("cat new/out/manifest.csv", 0, "");
+    rate(b"3");
+    office.expect(&format!(r"printf 'name,email\nanna,a@x.org\n' > list; {MARK}"), 0, "");
+    let sent = manifest();
+
+    rate(b"4");
+    let script = format!("echo >> kit/a.png; echo bob,b@x.org >> list; {MARK}");
+    let output = office.expect(&script, 0, "kept 2 copies of an earlier run");
+    assert_eq!(output.matches("keep the old metadata").count(), 2, "{output}");
+    let extended = manifest();
+    assert!(extended.starts_with(&sent) && extended.lines().count() == 5, "{extended}");
+
+    for (change, flags, error) in [
+        ("true", "--metadata none", "from other options"),
+        ("echo >> new/out/anna/a.png", "", "anna/a.png exists already"),
+        ("$S embed list --force --out kit/a.png", "", "another image"),
+    ] {
+        office.expect(&format!("{change}; {MARK} {flags}"), 1, error);
+        assert_eq!(manifest(), extended, "{change}");
+    }
+    office.expect(&format!("cp kit/b.jpg new/out/bob; {MARK}"), 1, "is the unmarked original");
+    assert!(!manifest().contains("bob/b.jpg") && manifest().contains("anna/b.jpg"));
+    assert_eq!(office.records(), 4);
 }
 
 #[test]
@@ -114,26 +150,27 @@ fn texts(output: &str, pointer: &str) -> Vec<String> {
 #[test]
 fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     let mut office = Office::with_nodes(3);
-    // Bytes after its end make a file another image. Two images each want the same names.
+    // Bytes after its end make a file another image.
     office.expect(
-        "for n in 1/a 1/b 1/c 2/a 2/b 2/c; do mkdir -p in/${n%/?}; (cat kit/a.png; echo $n) > in/$n.png; done",
+        "mkdir in; for n in a b c d e f; do (cat kit/a.png; echo $n) > in/$n.png; done",
         0,
         "",
     );
-    let mark = |out: &str| {
-        format!("$S mark in/*/*.png --for ida --for tom --json --out {out} 2>/dev/null")
-    };
+    let mark =
+        |out: &str| format!("$S mark in/*.png --for ida --for tom --json --out {out} 2>/dev/null");
     let expected_files = |out: &str| {
-        let names = ["a", "b", "c", "a-2", "b-2", "c-2"];
+        let names = ["a", "b", "c", "d", "e", "f"];
         names.map(|name| ["ida", "tom"].map(|to| format!("{out}/{to}/{name}.png"))).concat()
     };
+    office.expect("$S mark in/*.png kit --for ida --out first", 1, "would both be first/ida/a.png");
+    assert_eq!(office.records(), 0);
 
     let output = office.expect(&mark("first"), 0, "");
     assert_eq!(texts(&output, "/file"), expected_files("first"));
     let nodes = texts(&output, "/record/node");
     assert_eq!(BTreeSet::from_iter(&nodes).len(), 3, "{nodes:?}");
     assert!(nodes.chunks(2).all(|of_image| of_image[0] == of_image[1]), "{nodes:?}");
-    let traced = office.expect("$S trace --json first/ida/?.png 2>/dev/null", 0, "");
+    let traced = office.expect("$S trace --json first/ida/[abc].png 2>/dev/null", 0, "");
     assert_eq!(texts(&traced, "/file"), ["first/ida/a.png", "first/ida/b.png", "first/ida/c.png"]);
 
     let mut child = office.shell(&mark("second")).spawn().unwrap();

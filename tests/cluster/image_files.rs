@@ -117,13 +117,18 @@ fn existing_files_block_only_their_recipient_and_originals_are_never_overwritten
     space.write("trip.png", default_cover());
     let other = photo(ImageFormat::Bmp);
     let other_path = space.write("trip.anna.png", &other);
-    expect_output(&space.cluster, &["mark", &space.path(""), "--for", "anna", "-f"], 0, "2 marked");
+    let forced = ["mark", &space.path(""), "--for", "anna", "-f"];
+    let output = expect_output(&space.cluster, &forced, 1, "1 marked");
+    assert!(output.contains("which is no copy in this ledger"), "{output}");
     assert!(fs::read(other_path).unwrap() == other);
-    assert!(fs::exists(space.path("trip.anna-2.png")).unwrap());
 
     let again = ["mark", &space.path("trip.png"), "--for", "anna", "--for", "bob"];
     expect_output(&space.cluster, &again, 1, "trip.anna.png exists already");
     assert!(fs::exists(space.path("trip.bob.png")).unwrap());
+
+    // The shell's pattern `trip*.png` now matches the copy too.
+    let repeated = ["mark", &space.path("trip.png"), &space.path("trip.bob.png"), "--for", "bob"];
+    expect_output(&space.cluster, &repeated, 0, "1 marked (0 copies, 0 weak), 1 skipped");
 }
 
 #[test]

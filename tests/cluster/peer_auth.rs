@@ -180,13 +180,12 @@ fn change_members(client: &Client, action: MembersAction, node: &str) {
     client.members(&MembersRequest { action, node: name(node) }).unwrap();
 }
 
-/// Embeds through each node, and extracts through the next one.
+/// Embeds through each node, and extracts through the next one. The nodes take turns.
 fn round_trip(client: &Client) {
-    for first in 0..3 {
+    for _ in 0..3 {
         let request = EmbedRequest { secret: b"a secret", ..EmbedRequest::default() };
-        let image =
-            client.embed_image(first, &RecordId::from(clock::uuid_v7()), &request).unwrap().value;
-        assert_eq!(client.extract_bytes(first + 1, &image, None).unwrap().value, b"a secret");
+        let image = client.embed_image(&RecordId::from(clock::uuid_v7()), &request).unwrap().value;
+        assert_eq!(client.extract_bytes(&image, None).unwrap().value, b"a secret");
     }
 }
 
@@ -261,7 +260,7 @@ fn tls_cluster_admits_only_its_own_nodes() {
     std::fs::write(&file, issued.cert).unwrap();
     let wrong_ca = fleet.servers().clone().with_roots(RootCerts::read(&file).unwrap());
     let wrong_ca = Client::new(wrong_ca, RetryPolicy::default(), StopSignal::new());
-    let error = wrong_ca.records(0, &Default::default(), None, 1, Default::default()).unwrap_err();
+    let error = wrong_ca.records(&Default::default(), None, 1, Default::default()).unwrap_err();
     assert!(matches!(error.last, ClientError::Untrusted { .. }) && error.attempts == 3, "{error}");
     assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
 
@@ -621,9 +620,8 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
     round_trip(&client);
     let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
     let cluster = status.cluster_uuid.unwrap();
-    let records = || {
-        client.records(0, &Default::default(), None, 100, Default::default()).unwrap().value.total
-    };
+    let records =
+        || client.records(&Default::default(), None, 100, Default::default()).unwrap().value.total;
     let before = records();
     let cert_dir = fleet.dir().join("tls/n2");
     let post = |node: usize, path: &str, body: &str| {

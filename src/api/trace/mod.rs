@@ -15,9 +15,6 @@ use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one that was edited, rotated or \
     exported again. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change";
 
-/// The code of the warning of a node that knows a file by its hash, but has too little memory to search it.
-pub const NOT_SEARCHED: &str = "not_searched";
-
 /// Returns the warning for a file that may show more than was found, with originals that were left out.
 pub fn only_ranked() -> Warning {
     let message = "only the originals that resemble the file were searched; if you suspect another one, \

@@ -1,13 +1,26 @@
 //! Runs a command on many images: expands directories, shows progress, and goes on after a bad
 //! file. Begin with [`Batch::new`].
 
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 
-use super::dispatch::{self, Worker};
+use itertools::Itertools as _;
+use parking_lot::Mutex;
+use stegcluster_api::problem::Code;
+use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
+
 use super::failure;
 use crate::exit;
 use crate::shared::files::{EscapedPath as _, check_stdin, is_image, list};
-use crate::shared::output;
+use crate::shared::{interrupt, output};
+
+/// A node gets as many images at once as this machine has cores, within these bounds. With two, it works on
+/// one while it receives the next. Too many would time out in the queue of a node with little memory.
+const IMAGES_PER_SERVER_MIN: usize = 2;
+const IMAGES_PER_SERVER_MAX: usize = 8;
 
 /// The images of one command.
 pub struct Batch {
@@ -32,6 +45,49 @@ pub struct BatchImage {
     pub root: Option<PathBuf>,
 }
 
+/// The work on the image at `path`.
+pub struct Job<Input> {
+    pub path: PathBuf,
+    pub input: Input,
+}
+
+/// What a job has to say. It is printed once all earlier jobs have ended.
+#[derive(Default)]
+pub struct Messages(Vec<Message>);
+
+enum Message {
+    Result(String),
+    Progress(String),
+    Warning(PathBuf, String),
+}
+
+impl Messages {
+    /// Defers [`output::print`].
+    pub fn print(&mut self, text: String) {
+        self.0.push(Message::Result(text));
+    }
+
+    /// Defers [`output::progress`].
+    pub fn progress(&mut self, text: String) {
+        self.0.push(Message::Progress(text));
+    }
+
+    /// Defers [`output::warn`].
+    pub fn warn(&mut self, path: &Path, warning: &str) {
+        self.0.push(Message::Warning(path.to_owned(), warning.to_owned()));
+    }
+
+    fn show(self) {
+        for message in self.0 {
+            match message {
+                Message::Result(text) => output::print(&text),
+                Message::Progress(text) => output::progress(&text),
+                Message::Warning(path, warning) => output::warn(&path, &warning),
+            }
+        }
+    }
+}
+
 /// What became of an image without an error.
 pub enum Processed<T> {
     Done(T),
@@ -39,24 +95,23 @@ pub enum Processed<T> {
 }
 
 impl Batch {
-    /// Expands patterns and directories. In a directory, recognises images by their content, and
+    /// Lists the images. In a directory, recognises images by their content, and
     /// names the files that it skips.
     ///
     /// # Errors
-    /// A pattern is invalid or matches nothing.
+    /// Standard input is named twice.
     pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> anyhow::Result<Self> {
-        let paths = args.to_vec();
-        check_stdin(&[("an image", &paths)])?;
+        check_stdin(&[("an image", args)])?;
         let mut batch = Self {
             images: Vec::new(),
             skipped: 0,
             failed: 0,
             remaining: 0,
             code: exit::OK,
-            has_summary: paths.len() > 1 || paths.iter().any(|path| path.is_dir()),
+            has_summary: args.len() > 1 || args.iter().any(|path| path.is_dir()),
             is_json,
         };
-        for path in paths {
+        for path in args.iter().cloned() {
             if !path.is_dir() {
                 batch.images.push(BatchImage { path, root: None });
                 continue;
@@ -70,9 +125,9 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Returns the paths of the images, until [`Self::run`] is called.
-    pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.images.iter().map(|image| image.path.as_path())
+    /// Removes the images, without repeats, from which the caller makes the jobs for [`Self::run`].
+    pub fn take_images(&mut self) -> Vec<BatchImage> {
+        self.images.drain(..).unique_by(|image| image.path.clone()).collect()
     }
 
     fn add_directory(&mut self, root: &Path, dir: &Path, recursive: bool) {
@@ -104,34 +159,49 @@ impl Batch {
         self.has_summary
     }
 
-    /// Processes the images as [`dispatch::run`] describes, and reports their errors.
-    /// Returns the results of the images that succeeded.
-    pub fn run<Prepared, Done: Send>(
+    /// Runs `jobs` on enough threads to keep the servers of `client` busy, and reports on them in their
+    /// order. Stops at the first error that would repeat for all others. Returns the results of the jobs that
+    /// succeeded.
+    pub fn run<Input: Send, Done: Send>(
         &mut self,
-        server_count: usize,
-        prepare: impl FnMut(&BatchImage) -> Prepared + Send,
-        work: impl Fn(Prepared, &Worker) -> anyhow::Result<Processed<Done>> + Sync,
+        client: &Client,
+        jobs: Vec<Job<Input>>,
+        work: impl Fn(&Path, Input, &mut Messages) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
-        let images = std::mem::take(&mut self.images);
-        let progress = self.has_summary.then(|| output::progress_bar(images.len()));
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let threads =
+            client.servers().len() * cores.clamp(IMAGES_PER_SERVER_MIN, IMAGES_PER_SERVER_MAX);
+        let progress = self.has_summary.then(|| output::progress_bar(jobs.len()));
+        let is_stopped = AtomicBool::new(false);
+        let run_job = |Job { path, input }| {
+            let mut messages = Messages::default();
+            let result = unless_stopped(&is_stopped, || work(&path, input, &mut messages));
+            (path, messages, result)
+        };
         let mut results = Vec::new();
-        let not_tried = dispatch::run(&images, server_count, prepare, work, |image, result| {
+        for_each_in_order(jobs, threads, run_job, |(path, messages, result)| {
+            messages.show();
             match result {
-                Ok(Processed::Done(done)) => results.push(done),
-                Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),
-                Err(error) => self.fail(&image.path, &error),
+                Some(Ok(Processed::Done(done))) => results.push(done),
+                Some(Ok(Processed::Skipped { reason })) => self.skip(&path, reason),
+                Some(Err(error)) => self.fail(&path, &error),
+                None => self.leave_out(&path),
             }
             if let Some(bar) = progress {
-                bar.set_message(image.path.escaped());
+                bar.set_message(path.escaped());
                 bar.inc(1);
             }
         });
         progress.inspect(|bar| bar.finish_and_clear());
-        self.remaining = not_tried.len();
-        if self.is_json {
-            not_tried.iter().for_each(|image| failure::print_not_tried(&image.path));
-        }
         results
+    }
+
+    /// Reports an image that was not done, because the batch has stopped.
+    fn leave_out(&mut self, path: &Path) {
+        self.remaining += 1;
+        if self.is_json {
+            failure::print_not_tried(path);
+        }
     }
 
     /// Reports a file that is left out on purpose.
@@ -157,5 +227,109 @@ impl Batch {
             if self.is_json { output::progress(&summary) } else { output::print(&(summary + "\n")) }
         }
         self.code
+    }
+}
+
+/// Calls `work` for each job, on up to `threads` threads. `finish` gets the results in the order of the
+/// jobs, on the calling thread.
+fn for_each_in_order<Input: Send, Done: Send>(
+    jobs: Vec<Input>,
+    threads: usize,
+    work: impl Fn(Input) -> Done + Sync,
+    mut finish: impl FnMut(Done),
+) {
+    let threads = threads.min(jobs.len());
+    let queue = Mutex::new(jobs.into_iter().enumerate());
+    let next_job = || queue.lock().next();
+    let work = &work;
+    std::thread::scope(|scope| {
+        let (sender, results) = mpsc::sync_channel(threads);
+        for sender in std::iter::repeat_n(sender, threads) {
+            scope.spawn(move || {
+                while let Some((index, job)) = next_job() {
+                    if sender.send((index, work(job))).is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+        let mut early = BTreeMap::new();
+        let mut finished = 0;
+        for (index, result) in results {
+            early.insert(index, result);
+            while let Some(result) = early.remove(&finished) {
+                finish(result);
+                finished += 1;
+            }
+        }
+    });
+}
+
+/// Calls `work`, unless the batch has stopped. Of the errors that stop it, returns only the first.
+fn unless_stopped<T>(
+    is_stopped: &AtomicBool,
+    work: impl FnOnce() -> anyhow::Result<T>,
+) -> Option<anyhow::Result<T>> {
+    if is_stopped.load(Ordering::Relaxed) {
+        return None;
+    }
+    match work() {
+        Err(error) if affects_all_jobs(&error) && is_stopped.swap(true, Ordering::Relaxed) => None,
+        result => Some(result),
+    }
+}
+
+/// Returns true if the user has interrupted the command, or if the cluster is unavailable or rejects
+/// this client.
+fn affects_all_jobs(error: &anyhow::Error) -> bool {
+    if interrupt::is_raised() {
+        return true;
+    }
+    error.downcast_ref::<RetryError>().is_some_and(|RetryError { last, .. }| match last {
+        ClientError::Rejected { code: Some(Code::Unauthorized | Code::Forbidden), .. } => true,
+        ClientError::NoQuorum { .. } | ClientError::Stopped => true,
+        ClientError::NotSent { .. } | ClientError::Untrusted { .. } => true,
+        ClientError::NoResponse { cause: TransportError::Silent(_), .. } => true,
+        other => other.suggests_no_quorum(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn jobs_overlap_but_finish_in_their_order() {
+        let first_and_last = Barrier::new(2);
+        let work = |job: u8| {
+            if job == 0 || job == 3 {
+                first_and_last.wait();
+            }
+            job
+        };
+        let mut finished = Vec::new();
+        for_each_in_order(vec![0, 1, 2, 3], 2, work, |job| finished.push(job));
+        assert_eq!(finished, [0, 1, 2, 3]);
+        for_each_in_order(Vec::new(), 2, work, |_| panic!("there is no job"));
+    }
+
+    #[test]
+    fn outage_is_reported_once_and_stops_the_batch_but_a_bad_file_does_not() {
+        let outage = || -> anyhow::Result<()> {
+            let last = ClientError::Stopped;
+            Err(RetryError { last, attempts: 1, elapsed: Duration::ZERO, outcome_unknown: false }
+                .into())
+        };
+        let is_stopped = AtomicBool::new(false);
+        assert!(unless_stopped::<()>(&is_stopped, || anyhow::bail!("a bad file")).is_some());
+        let overtaken = || {
+            assert!(unless_stopped(&is_stopped, outage).is_some());
+            outage()
+        };
+        assert!(unless_stopped(&is_stopped, overtaken).is_none());
+        assert!(unless_stopped(&is_stopped, || Ok(())).is_none());
     }
 }

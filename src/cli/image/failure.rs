@@ -65,34 +65,37 @@ fn print_line(file: &Path, error: &str, code: &str) {
 
 /// Returns the code with which a node has rejected the file, or else one of the command's own.
 fn code(error: &anyhow::Error) -> String {
-    match error.downcast_ref().map(|error: &RetryError| &error.last) {
-        Some(ClientError::Rejected { code: Some(code), .. }) => return code.to_string(),
-        Some(ClientError::NodeTooSmall { .. }) => return Code::TooLarge.to_string(),
-        Some(_) | None => {}
+    if let Some(RetryError { last: ClientError::Rejected { code: Some(code), .. }, .. }) =
+        error.downcast_ref()
+    {
+        return code.to_string();
     }
     match exit::from_error(error) {
         _ if interrupt::is_raised() => "interrupted".to_owned(),
         exit::UNREACHABLE => "unreachable".to_owned(),
         exit::NO_QUORUM => Code::NoQuorum.to_string(),
         _ if error.downcast_ref() == Some(&StegoError::NoPayload) => Code::NoPayload.to_string(),
-        _ if is_not_an_image(error) => Code::NotAnImage.to_string(),
+        _ if let Some(code) = image_code(error) => code.to_string(),
         _ if error.is::<TooLarge>() => Code::TooLarge.to_string(),
         _ if error.is::<ReadError>() => "unreadable".to_owned(),
         _ => "failed".to_owned(),
     }
 }
 
-fn is_not_an_image(error: &anyhow::Error) -> bool {
+/// Returns the code with which a node would reject an image that this command could not open.
+fn image_code(error: &anyhow::Error) -> Option<Code> {
     let error = match error.downcast_ref() {
-        Some(StegoError::Image(error)) => Some(error),
-        _ => error.downcast_ref(),
+        Some(StegoError::Image(error)) => error,
+        _ => error.downcast_ref()?,
     };
-    matches!(
-        error,
-        Some(
-            ImageError::NotAnImage { .. }
-                | ImageError::Unsupported { .. }
-                | ImageError::Corrupt { .. }
-        )
-    )
+    match error {
+        ImageError::NotAnImage { .. }
+        | ImageError::Unsupported { .. }
+        | ImageError::Corrupt { .. } => Some(Code::NotAnImage),
+        ImageError::TooManyPixels { .. }
+        | ImageError::SideTooLong { .. }
+        | ImageError::TooSlow { .. }
+        | ImageError::TooLarge { .. } => Some(Code::TooLarge),
+        ImageError::Encoding { .. } | ImageError::DecoderUnavailable { .. } => None,
+    }
 }

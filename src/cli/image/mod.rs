@@ -4,7 +4,6 @@
 pub mod analyze;
 mod batch;
 pub mod capacity;
-mod dispatch;
 pub mod embed;
 pub mod extract;
 pub mod failure;

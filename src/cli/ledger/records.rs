@@ -144,7 +144,7 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
 /// Returns the record with this id, or else the only one with this short id.
 fn get(client: &Client, id: &RecordId, stale: bool) -> anyhow::Result<RecordView> {
     let read = if stale { Client::stale_record } else { Client::record };
-    let error = match read(client, 0, id) {
+    let error = match read(client, id) {
         Ok(response) => return Ok(response.value),
         Err(error) => error,
     };
@@ -209,19 +209,17 @@ fn for_each_page(
     let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut after = scan.after.clone();
     let mut count = 0;
-    let mut server = 0;
     loop {
         let size = (limit - count).min(RECORDS_PAGE_MAX);
-        let response = client.records(server, filter, after.as_ref(), size, consistency)?;
-        // Stay with one node, because stale reads differ between nodes.
-        server = response.server_index;
+        let response = client.records(filter, after.as_ref(), size, consistency)?;
+        let server = client.servers().nth(response.server_index);
         let page = response.value;
         count += page.records.len();
         sink(page.records)?;
         if page.next.is_none() || count >= limit {
             return Ok(page.next);
         }
-        anyhow::ensure!(page.next != after, "{} repeats a page", client.servers().nth(server));
+        anyhow::ensure!(page.next != after, "{server} repeats a page");
         after = page.next;
     }
 }

@@ -236,7 +236,7 @@ impl ServersArgs {
     }
 }
 
-/// Returns a client of `servers` that Ctrl-C cancels.
+/// Returns a client of `servers` that Ctrl-C cancels. It is one [session](Client::session).
 pub fn connect(servers: Servers, timeout: Duration) -> Client {
     let policy = RetryPolicy {
         total_timeout: timeout,
@@ -245,6 +245,7 @@ pub fn connect(servers: Servers, timeout: Duration) -> Client {
     };
     Client::new(servers, policy, interrupt::cancel_signal())
         .on_slow_request(output::show_slow_request)
+        .session()
 }
 
 /// Calls [`quorum::require`], and prints a note if the check is slow.

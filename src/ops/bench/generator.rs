@@ -100,14 +100,13 @@ impl LoadGenerator<'_> {
     fn run_closed(&self, context: &RequestContext<'_>, index: usize, schedule: LoadSchedule) {
         let mut rng = seeded_rng(self.plan.seed, index as u64);
         let mut measured = 0;
-        for sequence in 0.. {
+        loop {
             let done = self.plan.requests.is_some_and(|max| measured >= max);
             let expired = schedule.deadline.is_some_and(|deadline| clock::now() >= deadline);
             if done || expired || self.stop.is_triggered() || self.client.outage().is_some() {
                 return;
             }
-            let first = self.client.pick_server(index + sequence);
-            let sample = context.send(first, &mut rng, None);
+            let sample = context.send(&mut rng, None);
             measured += u64::from(sample.due >= schedule.measure_from);
             self.meter.record(&sample);
         }
@@ -138,8 +137,7 @@ impl LoadGenerator<'_> {
             let sample = if now > deadline + DRAIN_TIMEOUT {
                 self.never_sent(due, now)
             } else {
-                let first = self.client.pick_server(sequence as usize);
-                context.send(first, &mut rng, Some(due))
+                context.send(&mut rng, Some(due))
             };
             self.meter.record(&sample);
         }

@@ -39,8 +39,7 @@ pub struct RequestSample {
     pub verified: Option<bool>,
     /// True if a node in solo mode served the embed, and made no record of it.
     pub no_record: bool,
-    /// Index of the server that responded, or else of the first one tried. `None` if the request
-    /// was never sent.
+    /// Index of the server that responded.
     pub server: Option<usize>,
     /// Number of attempts; 0 if the request was never sent.
     pub attempts: u32,
@@ -62,13 +61,12 @@ pub(super) struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
-    /// Sends one request, starting at server `first`, and verifies the result. `due` is `None` in a
+    /// Sends one request, and verifies the result. `due` is `None` in a
     /// closed loop.
-    pub fn send(&self, first: usize, rng: &mut SmallRng, due: Option<Instant>) -> RequestSample {
+    pub fn send(&self, rng: &mut SmallRng, due: Option<Instant>) -> RequestSample {
         let Self { client, plan, images } = self;
         let id = &RecordId::from(clock::uuid_v7());
         let mode = plan.mix.pick(rng);
-        let server = Some(first % client.servers().len());
         // Generate the input before the clock starts, to exclude it from the latency.
         let drawn = images.choose(rng);
         let image = if mode == LoadMode::Extract { drawn } else { None };
@@ -86,24 +84,22 @@ impl RequestContext<'_> {
             outcome: Ok(()),
             verified: None,
             no_record: false,
-            server,
+            server: None,
             attempts: 0,
             bytes: 0,
         };
         let output = match (mode, image) {
             (LoadMode::Commit, _) => sample
-                .record(client.commit(first, id))
+                .record(client.commit(id))
                 .map(|record| RequestOutput::Record(record.stego_sha256)),
             (_, Some(input)) => {
-                sample.record(self.extract(first, &input.image)).map(RequestOutput::Secret)
+                sample.record(self.extract(&input.image)).map(RequestOutput::Secret)
             }
-            (_, None) => {
-                sample.record(client.embed_image(first, id, &embed)).map(RequestOutput::Image)
-            }
+            (_, None) => sample.record(client.embed_image(id, &embed)).map(RequestOutput::Image),
         };
         let output = match output {
             Ok(RequestOutput::Image(image)) if mode == LoadMode::Roundtrip => {
-                sample.record(self.extract(first + 1, &image)).map(RequestOutput::Secret)
+                sample.record(self.extract(&image)).map(RequestOutput::Secret)
             }
             other => other,
         };
@@ -112,11 +108,11 @@ impl RequestContext<'_> {
             Err(failure) => return RequestSample { outcome: Err(failure), ..sample },
             Ok(RequestOutput::Secret(actual)) => mismatch(&actual, &secret),
             Ok(_) if !plan.verify => return sample,
-            Ok(RequestOutput::Image(image)) => match self.extract(first + 1, &image) {
+            Ok(RequestOutput::Image(image)) => match self.extract(&image) {
                 Ok(response) => mismatch(&response.value, &secret),
                 Err(error) => Some(format!("read-back failed: {}", error.last)),
             },
-            Ok(RequestOutput::Record(digest)) => match client.record(first + 1, id) {
+            Ok(RequestOutput::Record(digest)) => match client.record(id) {
                 Ok(response) if response.value.record.stego_sha256 == digest => None,
                 Ok(response) => {
                     let actual = response.value.record.stego_sha256;
@@ -130,9 +126,9 @@ impl RequestContext<'_> {
         RequestSample { outcome: error.map_or(Ok(()), failure), ..sample }
     }
 
-    fn extract(&self, server: usize, image: &[u8]) -> Result<Response<Vec<u8>>, RetryError> {
+    fn extract(&self, image: &[u8]) -> Result<Response<Vec<u8>>, RetryError> {
         let passphrase = self.plan.corpus.passphrase.as_deref();
-        self.client.extract_bytes(server, image, passphrase)
+        self.client.extract_bytes(image, passphrase)
     }
 }
 
@@ -178,11 +174,11 @@ pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<ExtractInp
     let count = plan.clients.max(plan.corpus.covers.len()).clamp(1, EXTRACT_INPUTS_MAX);
     let mut rng = seeded_rng(plan.seed, u64::MAX);
     (0..count)
-        .map(|index| {
+        .map(|_| {
             let id = RecordId::from(clock::uuid_v7());
             let secret = plan.corpus.secret(&mut rng, plan.secret_bytes).into_owned();
             let request = plan.corpus.embed(&secret, &mut rng);
-            let response = client.embed_image(index, &id, &request);
+            let response = client.embed_image(&id, &request);
             let image = response.map_err(|error| LoadError::Preparation(Box::new(error)))?.value;
             Ok(ExtractInput { secret, image })
         })

@@ -80,7 +80,7 @@ impl Client {
     /// Lists the watermark keys.
     pub fn keys(&self, consistency: Consistency) -> RetryResult<KeysResponse> {
         let request = RawRequest::get(format!("/api/keys?consistency={consistency}"));
-        self.send(0, &request, RawResponse::json)
+        self.send(&request, RawResponse::json)
     }
 
     /// Replaces the active watermark key once, even if a response is lost.

@@ -24,9 +24,6 @@ pub enum ClientError {
     /// The connection broke or timed out. The server may have executed the request.
     #[error("{server}: no response: {cause}")]
     NoResponse { server: String, cause: TransportError },
-    /// The request needs more memory than this server allows. Another one may allow more.
-    #[error("{server} responded with 413: {message}")]
-    NodeTooSmall { server: String, message: String },
     /// The server rejected the request.
     #[error("{server} responded with {status}: {message}")]
     Rejected {
@@ -121,9 +118,6 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = parse_json(body).ok();
         let (code, message) = match problem {
-            Some(Problem { is_node_limit: true, error: message, .. }) => {
-                return Self::NodeTooSmall { server: server.to_owned(), message };
-            }
             Some(Problem { code: Code::Unauthorized, error, .. }) => {
                 (Some(Code::Unauthorized), format!("{error}; commands take it with --token-file"))
             }
@@ -212,10 +206,7 @@ impl ClientError {
     /// Returns true if another server, or the same server later, may accept the request.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::NotSent { .. }
-            | Self::Untrusted { .. }
-            | Self::NoResponse { .. }
-            | Self::NodeTooSmall { .. } => true,
+            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
             Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
             Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
         }
@@ -224,10 +215,7 @@ impl ClientError {
     /// Returns true if the server may have executed the request.
     pub fn outcome_unknown(&self) -> bool {
         match self {
-            Self::NotSent { .. }
-            | Self::Untrusted { .. }
-            | Self::NodeTooSmall { .. }
-            | Self::Stopped => false,
+            Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
             Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
             // A node that is busy or has an injected fault rejects before doing any work. After
             // other 5xx errors, the record may have been proposed and may still commit.
@@ -243,10 +231,7 @@ impl ClientError {
             | Self::Untrusted { .. }
             | Self::NoResponse { .. }
             | Self::Stopped => true,
-            Self::Rejected { .. }
-            | Self::NodeTooSmall { .. }
-            | Self::BadResponse { .. }
-            | Self::NoQuorum { .. } => false,
+            Self::Rejected { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => false,
         }
     }
 

@@ -20,6 +20,7 @@ mod token;
 mod transport;
 mod watchdog;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -38,18 +39,18 @@ use bodies::{MultipartForm, commit, embed_form, page, record};
 use long_request::LongRequests;
 use parking_lot::Mutex;
 use retry::{
-    COOLDOWN, FailedAttempt, ServerState, backoff, jittered, least_outstanding, next_attempt,
-    retry_delay,
+    Attempts, COOLDOWN, FailedAttempt, NextAttempt, Preference, ServerState, backoff, jittered,
+    next_attempt, retry_delay,
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
-    Consistency, EmbedResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView, RecordsResponse,
+    Consistency, IDEMPOTENCY_KEY, MarkResponse, RecordView, RecordsResponse,
 };
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
-use stegcluster_api::trace::{NOT_SEARCHED, TraceResponse};
+use stegcluster_api::trace::TraceResponse;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock::{self, Instant};
@@ -60,11 +61,6 @@ use watchdog::Watchdog;
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff of a server that a request does not try again.
 const BEYOND_ANY_DEADLINE: Duration = Duration::from_hours(365 * 24);
-
-/// Returns the warning of a node that has too little memory to search the file.
-fn not_searched(response: &TraceResponse) -> Option<String> {
-    response.warnings.iter().find(|it| it.code == NOT_SEARCHED).map(|it| it.message.clone())
-}
 
 /// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,8 +151,8 @@ pub struct MarkRequest<'a> {
 
 /// A blocking API client. Clones share their connection pool and per-server state.
 ///
-/// Methods that take `first` start at that server index, retry on other servers, and fail with
-/// [`RetryError`]. Methods that take a `server` make one attempt and fail with [`ClientError`].
+/// A request goes to the least busy server, is retried on the others, and fails with [`RetryError`].
+/// Methods that take a `server` make one attempt, and fail with [`ClientError`].
 #[derive(Clone)]
 pub struct Client {
     servers: Servers,
@@ -164,6 +160,7 @@ pub struct Client {
     policy: RetryPolicy,
     stop: StopSignal,
     states: Arc<Mutex<Vec<ServerState>>>,
+    routing: Routing,
     /// See [`Client::on_slow_request`].
     on_slow: Option<SlowRequestHook>,
     /// See [`Client::on_exposed_upload`].
@@ -174,6 +171,26 @@ pub struct Client {
     test_run: Option<RecordId>,
     /// See [`Client::waiting_for_work`].
     long_requests: Option<Arc<LongRequests>>,
+}
+
+/// How a client chooses between servers that respond.
+#[derive(Clone)]
+enum Routing {
+    /// Equally busy servers take turns. This counts the requests.
+    Balanced(Arc<AtomicUsize>),
+    /// See [`Client::session`]. This has the server that responded last.
+    Session(Arc<Mutex<Option<usize>>>),
+}
+
+impl Routing {
+    fn preference(&self) -> Preference {
+        match self {
+            Self::Balanced(turn) => Preference::LeastBusyFrom(turn.fetch_add(1, Ordering::Relaxed)),
+            Self::Session(last) => {
+                last.lock().map_or(Preference::LeastBusyFrom(0), Preference::Server)
+            }
+        }
+    }
 }
 
 impl Client {
@@ -189,12 +206,20 @@ impl Client {
             policy,
             stop,
             states,
+            routing: Routing::Balanced(Arc::default()),
             on_slow: None,
             on_exposed: None,
             outage: Arc::default(),
             test_run: None,
             long_requests: None,
         }
+    }
+
+    /// Returns a clone for requests that belong together. The first one goes to the least busy server, or
+    /// to the first of several. The others stay with the server that responded last, until it fails. That
+    /// node has the image in its cache, and its stale reads agree with each other.
+    pub fn session(&self) -> Self {
+        Self { routing: Routing::Session(Arc::default()), ..self.clone() }
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].
@@ -241,48 +266,21 @@ impl Client {
         transport::agent(self.policy.connect_timeout, &self.servers, &self.stop)
     }
 
-    /// Embeds a secret. Returns the stego image in base64, with its details.
-    pub fn embed(
-        &self,
-        first: usize,
-        id: &RecordId,
-        request: &EmbedRequest<'_>,
-    ) -> RetryResult<EmbedResponse> {
-        let raw =
-            embed_form(self.test_run.as_ref(), id, request).header("accept", "application/json");
-        self.send(first, &raw, RawResponse::json)
-    }
-
     /// Embeds a secret and returns the raw stego image.
-    pub fn embed_image(
-        &self,
-        first: usize,
-        id: &RecordId,
-        request: &EmbedRequest<'_>,
-    ) -> RetryResult<Vec<u8>> {
+    pub fn embed_image(&self, id: &RecordId, request: &EmbedRequest<'_>) -> RetryResult<Vec<u8>> {
         let raw = embed_form(self.test_run.as_ref(), id, request).header("accept", "image/*");
-        self.send(first, &raw, |response| Ok(response.body))
+        self.send(&raw, |response| Ok(response.body))
     }
 
     /// Extracts a secret and returns only its bytes.
-    pub fn extract_bytes(
-        &self,
-        first: usize,
-        image: &[u8],
-        passphrase: Option<&str>,
-    ) -> RetryResult<Vec<u8>> {
+    pub fn extract_bytes(&self, image: &[u8], passphrase: Option<&str>) -> RetryResult<Vec<u8>> {
         let form = MultipartForm::new().text("passphrase", passphrase).file("file", image);
         let request = form.post("/api/v1/extract").header("accept", "application/octet-stream");
-        self.send(first, &request, |response| Ok(response.body))
+        self.send(&request, |response| Ok(response.body))
     }
 
     /// Watermarks an image for one recipient.
-    pub fn mark(
-        &self,
-        first: usize,
-        id: &RecordId,
-        request: &MarkRequest<'_>,
-    ) -> RetryResult<MarkResponse> {
+    pub fn mark(&self, id: &RecordId, request: &MarkRequest<'_>) -> RetryResult<MarkResponse> {
         let form = MultipartForm::new()
             .text("for", Some(request.recipient))
             .text("title", request.title)
@@ -292,13 +290,12 @@ impl Client {
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/v1/mark").header(IDEMPOTENCY_KEY, id.as_str());
-        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
+        self.send(&request.header("accept", "application/json"), RawResponse::json)
     }
 
     /// Searches for the recipients of an image. `originals` are the files that it may show.
     pub fn trace(
         &self,
-        first: usize,
         image: &[u8],
         originals: &[Vec<u8>],
         consistency: Consistency,
@@ -306,26 +303,12 @@ impl Client {
         let path = format!("/api/v1/trace?consistency={consistency}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
-        let request = form.post(&path);
-        let response: Response<TraceResponse> = self.send(first, &request, RawResponse::json)?;
-        if not_searched(&response.value).is_none() {
-            return Ok(response);
-        }
-        // The node knew the file by its hash. A larger node can also search it for earlier watermarks.
-        let parse_complete = |raw: RawResponse| {
-            let server = raw.server.clone();
-            let other: TraceResponse = raw.json()?;
-            match not_searched(&other) {
-                Some(message) => Err(ClientError::NodeTooSmall { server, message }),
-                None => Ok(other),
-            }
-        };
-        Ok(self.send(response.server_index + 1, &request, parse_complete).unwrap_or(response))
+        self.send(&form.post(&path), RawResponse::json)
     }
 
     /// Stores a record without an image: the smallest possible write.
-    pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
-        self.send(first, &commit(self.test_run.as_ref(), id), RawResponse::json)
+    pub fn commit(&self, id: &RecordId) -> RetryResult<Record> {
+        self.send(&commit(self.test_run.as_ref(), id), RawResponse::json)
     }
 
     /// Like [`Client::commit`], but makes a single attempt on `server`.
@@ -339,26 +322,25 @@ impl Client {
     }
 
     /// Reads one record linearizably.
-    pub fn record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
-        self.send(first, &record(self.test_run.as_ref(), id), RawResponse::json)
+    pub fn record(&self, id: &RecordId) -> RetryResult<RecordView> {
+        self.send(&record(self.test_run.as_ref(), id), RawResponse::json)
     }
 
     /// Reads one record from the first server that responds, even without a quorum.
-    pub fn stale_record(&self, first: usize, id: &RecordId) -> RetryResult<RecordView> {
+    pub fn stale_record(&self, id: &RecordId) -> RetryResult<RecordView> {
         let request = RawRequest::get(record(None, id).path + "?consistency=stale");
-        self.send(first, &request, RawResponse::json)
+        self.send(&request, RawResponse::json)
     }
 
     /// Reads one page of the matching records from any server, newest first.
     pub fn records(
         &self,
-        first: usize,
         filter: &RecordFilter,
         after: Option<&RecordId>,
         limit: usize,
         consistency: Consistency,
     ) -> RetryResult<RecordsResponse> {
-        self.send(first, &page(filter, after, limit, consistency), RawResponse::json)
+        self.send(&page(filter, after, limit, consistency), RawResponse::json)
     }
 
     /// Returns true if `server` says that this client may not read its records.
@@ -483,20 +465,17 @@ impl Client {
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
     fn send<T>(
         &self,
-        first: usize,
         request: &RawRequest,
         parse: impl Fn(RawResponse) -> ClientResult<T>,
     ) -> RetryResult<T> {
         let started = clock::now();
         let mut deadline = started + self.policy.total_timeout;
-        let mut backoff_until = vec![None; self.servers.len()];
+        let preference = self.routing.preference();
+        let mut tried = vec![Attempts::default(); self.servers.len()];
         let mut attempts: u32 = 0;
         let mut timeout_doublings = 0;
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
-        let mut too_small = None;
-        // Whether each server's last attempt showed that it cannot take this request.
-        let mut is_unfit = vec![false; self.servers.len()];
         let mut refused_since = started;
         let watchdog = self.on_slow.map(Watchdog::start);
         while !self.stop.is_triggered()
@@ -508,17 +487,13 @@ impl Client {
             if remaining.is_zero() {
                 break;
             }
-            let choice =
-                next_attempt(first + attempts as usize, &self.server_states(&backoff_until), now);
-            if !choice.wait.is_zero() {
-                if choice.wait >= remaining || self.stop.wait(choice.wait) {
-                    break;
-                }
-                continue;
-            }
-            let server_index = choice.server;
+            let server_index = match self.begin_attempt(&tried, preference) {
+                NextAttempt::Send(server_index) => server_index,
+                NextAttempt::Wait(wait) if wait >= remaining || self.stop.wait(wait) => break,
+                NextAttempt::Wait(_) => continue,
+            };
             attempts += 1;
-            self.states.lock()[server_index].outstanding += 1;
+            tried[server_index].count += 1;
             let response = self.attempt(server_index, request, remaining, timeout_doublings);
             self.end_attempt(server_index, response.as_ref().err());
             if let (Some(long_requests), Err(error)) = (&self.long_requests, &response)
@@ -545,6 +520,9 @@ impl Client {
             let durability = response.as_ref().ok().and_then(|response| response.durability);
             let error = match response.and_then(&parse) {
                 Ok(value) => {
+                    if let Routing::Session(last) = &self.routing {
+                        *last.lock() = Some(server_index);
+                    }
                     let elapsed = clock::now() - started;
                     return Ok(Response {
                         value,
@@ -559,23 +537,11 @@ impl Client {
             };
             outcome_unknown |= error.outcome_unknown();
             if let Some(wait) = error.retry_after() {
-                backoff_until[server_index] = Some(clock::now() + backoff(wait));
+                tried[server_index].backoff_until = Some(clock::now() + backoff(wait));
             }
-            if matches!(error, ClientError::Untrusted { .. } | ClientError::NodeTooSmall { .. }) {
-                // These errors are permanent, so skip this server for the rest of the request.
-                backoff_until[server_index] = Some(started + BEYOND_ANY_DEADLINE);
-            }
-            let is_too_small = matches!(error, ClientError::NodeTooSmall { .. });
-            if is_too_small {
-                too_small.get_or_insert_with(|| error.clone());
-            }
-            is_unfit[server_index] = is_too_small || error.is_unreachable();
-            // A node runs, so the absence of the others is no outage. A smaller request would succeed.
-            if let Some(too_small) = &too_small
-                && is_unfit.iter().all(|is_unfit| *is_unfit)
-            {
-                last = too_small.clone();
-                break;
+            if matches!(error, ClientError::Untrusted { .. }) {
+                // This error is permanent, so skip this server for the rest of the request.
+                tried[server_index].backoff_until = Some(started + BEYOND_ANY_DEADLINE);
             }
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(watchdog) = &watchdog {
@@ -628,13 +594,14 @@ impl Client {
         }
     }
 
-    /// Returns the shared server states, merged with this request's backoffs.
-    fn server_states(&self, backoff_until: &[Option<Instant>]) -> Vec<ServerState> {
-        let mut states = self.states.lock().clone();
-        for (state, until) in states.iter_mut().zip(backoff_until) {
-            state.backoff_until = *until;
+    /// Chooses a server, and counts the attempt before another thread can choose.
+    fn begin_attempt(&self, tried: &[Attempts], preference: Preference) -> NextAttempt {
+        let mut states = self.states.lock();
+        let next = next_attempt(&states, tried, preference, clock::now());
+        if let NextAttempt::Send(server_index) = next {
+            states[server_index].outstanding += 1;
         }
-        states
+        next
     }
 
     fn end_attempt(&self, server_index: usize, error: Option<&ClientError>) {
@@ -649,12 +616,6 @@ impl Client {
             }
             Some(_) | None => None,
         };
-    }
-
-    /// Returns the index of the responding server with the fewest outstanding requests. Equal ones take
-    /// turns as `turn` rises.
-    pub fn pick_server(&self, turn: usize) -> usize {
-        least_outstanding(turn, &self.states.lock(), clock::now())
     }
 }
 

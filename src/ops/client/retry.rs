@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use itertools::Itertools as _;
 use stegcluster_platform::clock::Instant;
 
 /// Initial retry delay. It doubles with each failure, up to [`DELAY_MAX`].
@@ -29,11 +28,13 @@ pub fn jittered(time: Duration, min_factor: f64) -> Duration {
     time.mul_f64(rand::random_range(min_factor..=1.0))
 }
 
-/// The client's view of one server's availability and load.
+/// How long a server is avoided after a failure, so that a dead host does not cost a connect timeout on
+/// every request.
+pub const COOLDOWN: Duration = Duration::from_secs(1);
+
+/// What all requests of a client know about one server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServerState {
-    /// End of the server's `Retry-After` period.
-    pub backoff_until: Option<Instant>,
     /// The last attempt, if it failed in a way that another server may not.
     pub failure: Option<FailedAttempt>,
     /// The number of attempts in flight.
@@ -44,58 +45,71 @@ pub struct ServerState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedAttempt {
     pub cooldown_end: Instant,
-    /// True if there was no response. During the cooldown, even retries then try the server last.
+    /// True if there was no response. Even retries then try the server last.
     pub is_unreachable: bool,
 }
 
-/// How long a server is avoided after a failure, so that a dead host does not cost a connect timeout on
-/// every request.
-pub const COOLDOWN: Duration = Duration::from_secs(1);
+/// What one request has tried on one server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Attempts {
+    pub count: u32,
+    /// End of the server's `Retry-After` period.
+    pub backoff_until: Option<Instant>,
+}
 
 impl ServerState {
-    /// Returns true if the server responds. After a failure and a cooldown, it gets a request only while it has none.
-    fn takes_load(&self, now: Instant) -> bool {
-        self.failure.is_none_or(|it| it.cooldown_end <= now && self.outstanding == 0)
-    }
-
-    fn is_available(&self, now: Instant) -> bool {
-        let is_avoided = self.failure.is_some_and(|it| it.is_unreachable && now < it.cooldown_end);
-        !is_avoided && is_expired(self.backoff_until, now)
+    /// Returns the failure for which the server is avoided. After its cooldown, the server gets one request
+    /// at a time until it responds.
+    fn recent_failure(&self, now: Instant) -> Option<FailedAttempt> {
+        self.failure.filter(|failure| now < failure.cooldown_end || self.outstanding > 0)
     }
 }
 
-fn is_expired(until: Option<Instant>, now: Instant) -> bool {
-    until.is_none_or(|until| until <= now)
-}
-
-/// Returns the responding server with the fewest outstanding requests. Equal ones take turns as `turn`
-/// rises. `states` must not be empty.
-pub fn least_outstanding(turn: usize, states: &[ServerState], now: Instant) -> usize {
-    let rank = |server: &usize| (!states[*server].takes_load(now), states[*server].outstanding);
-    let best = (0..states.len()).min_set_by_key(rank);
-    best[turn % best.len()]
-}
-
-/// The server to try next, and how long to wait before that.
+/// What decides between servers that respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NextAttempt {
-    pub server: usize,
-    pub wait: Duration,
+pub enum Preference {
+    /// The server with the fewest outstanding requests. Among equal ones, the first from this index onwards.
+    LeastBusyFrom(usize),
+    /// This server, however busy it is.
+    Server(usize),
 }
 
-/// Returns the first available server, starting at `first`. Falls back to an unreachable server,
-/// and then to the one whose backoff ends soonest. `states` must not be empty.
-pub fn next_attempt(first: usize, states: &[ServerState], now: Instant) -> NextAttempt {
-    let order = || (0..states.len()).map(|step| (first + step) % states.len());
-    let allowed = |server: &usize| is_expired(states[*server].backoff_until, now);
-    let available = |server: &usize| states[*server].is_available(now);
-    if let Some(server) = order().find(available).or_else(|| order().find(allowed)) {
-        return NextAttempt { server, wait: Duration::ZERO };
+/// What a request does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextAttempt {
+    /// Send it to the server with this index.
+    Send(usize),
+    /// Every server has asked it to wait. The first one takes it again after this time.
+    Wait(Duration),
+}
+
+/// Chooses the server for a request's next attempt. `states` and `tried` have one element for each server.
+pub fn next_attempt(
+    states: &[ServerState],
+    tried: &[Attempts],
+    preference: Preference,
+    now: Instant,
+) -> NextAttempt {
+    let (Preference::LeastBusyFrom(first) | Preference::Server(first)) = preference;
+    let backoff = |server: usize| {
+        let until = tried[server].backoff_until.unwrap_or(now);
+        until.saturating_duration_since(now)
+    };
+    let rank = |&server: &usize| {
+        let failure = states[server].recent_failure(now);
+        (
+            failure.is_some_and(|failure| failure.is_unreachable),
+            tried[server].count,
+            failure.is_some(),
+            preference != Preference::Server(server),
+            states[server].outstanding,
+        )
+    };
+    let order = (0..states.len()).map(|step| (first + step) % states.len());
+    match order.filter(|&server| backoff(server).is_zero()).min_by_key(rank) {
+        Some(server) => NextAttempt::Send(server),
+        None => NextAttempt::Wait((0..states.len()).map(backoff).min().unwrap_or_default()),
     }
-    let soonest = order().min_by_key(|server| states[*server].backoff_until);
-    let server = soonest.unwrap_or(first % states.len().max(1));
-    let until = states.get(server).and_then(|state| state.backoff_until).unwrap_or(now);
-    NextAttempt { server, wait: until.saturating_duration_since(now) }
 }
 
 #[cfg(test)]
@@ -121,38 +135,63 @@ mod tests {
         assert!(backoff(Duration::from_secs(1 << 40)) < 2 * RETRY_AFTER_MAX);
     }
 
-    #[test]
-    fn unreachable_and_busy_servers_are_tried_last() {
-        let now = clock::now();
-        let failure = Some(FailedAttempt { cooldown_end: now + SECOND, is_unreachable: true });
-        let unreachable = ServerState { failure, ..ServerState::default() };
-        let throttled = ServerState { backoff_until: Some(now + SECOND), ..ServerState::default() };
-        let longer = ServerState { backoff_until: Some(now + 2 * SECOND), ..throttled };
-        let healthy = ServerState::default();
-        let immediate = |server| NextAttempt { server, wait: Duration::ZERO };
+    fn up(outstanding: usize) -> ServerState {
+        ServerState { outstanding, failure: None }
+    }
 
-        assert_eq!(next_attempt(4, &[healthy; 3], now), immediate(1));
-        assert_eq!(next_attempt(0, &[unreachable, throttled, healthy], now), immediate(2));
-        assert_eq!(next_attempt(0, &[unreachable, healthy, healthy], now + SECOND), immediate(0));
-        // With no server available, the unreachable one is retried immediately.
-        assert_eq!(next_attempt(1, &[unreachable, throttled, throttled], now), immediate(0));
-        assert_eq!(next_attempt(1, &[unreachable; 3], now), immediate(1));
-        let soonest = NextAttempt { server: 1, wait: SECOND };
-        assert_eq!(next_attempt(0, &[longer, throttled, longer], now), soonest);
+    fn failed(now: Instant, is_unreachable: bool) -> ServerState {
+        let failure = FailedAttempt { cooldown_end: now + COOLDOWN, is_unreachable };
+        ServerState { outstanding: 0, failure: Some(failure) }
+    }
+
+    #[test]
+    fn retry_goes_to_another_server_and_to_an_unreachable_one_last() {
+        let now = clock::now();
+        let next = |states: [_; 3], tried: [_; 3], at| {
+            next_attempt(&states, &tried, Preference::LeastBusyFrom(0), at)
+        };
+        let down = failed(now, true);
+        let never = Attempts::default();
+        let once = Attempts { count: 1, backoff_until: None };
+        let throttled = Attempts { count: 1, backoff_until: Some(now + SECOND) };
+        let longer = Attempts { count: 1, backoff_until: Some(now + 2 * SECOND) };
+
+        assert_eq!(next([up(0), up(9), up(8)], [once, never, never], now), NextAttempt::Send(2));
+        let one_down = [down, up(0), up(9)];
+        assert_eq!(next(one_down, [never, throttled, once], now), NextAttempt::Send(2));
+        assert_eq!(next(one_down, [never, once, once], now + COOLDOWN), NextAttempt::Send(0));
+        assert_eq!(next(one_down, [once, throttled, throttled], now), NextAttempt::Send(0));
+        assert_eq!(next([down; 3], [once, never, never], now), NextAttempt::Send(1));
+        assert_eq!(next([up(0); 3], [longer, throttled, longer], now), NextAttempt::Wait(SECOND));
     }
 
     #[test]
     fn responding_server_with_the_fewest_outstanding_requests_is_chosen() {
         let now = clock::now();
-        let up = |outstanding| ServerState { outstanding, ..ServerState::default() };
-        let failure = Some(FailedAttempt { cooldown_end: now + COOLDOWN, is_unreachable: false });
-        let failed = |outstanding| ServerState { failure, ..up(outstanding) };
-        let picks =
-            |states: [_; 3], at| [0, 1, 2, 3].map(|turn| least_outstanding(turn, &states, at));
-        assert_eq!(picks([up(2), up(1), up(3)], now), [1; 4]);
-        assert_eq!(picks([failed(0), up(3), up(3)], now), [1, 2, 1, 2], "survivors share the load");
-        assert_eq!(picks([failed(0), up(3), up(3)], now + COOLDOWN), [0; 4]);
-        assert_eq!(picks([failed(1), up(3), up(4)], now + COOLDOWN), [1; 4]);
-        assert_eq!(picks([failed(0); 3], now), [0, 1, 2, 0]);
+        let failing = failed(now, false);
+        let on_trial = ServerState { outstanding: 1, ..failing };
+        for (states, at, expected) in [
+            ([up(2), up(1), up(3)], now, [1, 1, 1]),
+            ([failing, up(3), up(3)], now, [1, 1, 2]),
+            ([failing, up(3), up(3)], now + COOLDOWN, [0, 0, 0]),
+            ([on_trial, up(3), up(4)], now + COOLDOWN, [1, 1, 1]),
+            ([failing; 3], now, [0, 1, 2]),
+        ] {
+            let chosen = [0, 1, 2].map(|turn| {
+                let preference = Preference::LeastBusyFrom(turn);
+                next_attempt(&states, &[Attempts::default(); 3], preference, at)
+            });
+            assert_eq!(chosen, expected.map(NextAttempt::Send), "{states:?}");
+        }
+    }
+
+    #[test]
+    fn preferred_server_is_kept_until_it_fails() {
+        let now = clock::now();
+        let next = |states: [_; 3]| {
+            next_attempt(&states, &[Attempts::default(); 3], Preference::Server(1), now)
+        };
+        assert_eq!(next([up(0), up(5), up(0)]), NextAttempt::Send(1));
+        assert_eq!(next([up(0), failed(now, false), up(1)]), NextAttempt::Send(0));
     }
 }

@@ -148,7 +148,7 @@ fn a_retry_goes_to_another_server_with_the_same_key() {
     let busy = MockServer::start(vec![respond("503 Service Unavailable", "", "busy")]);
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let client = client(&[&silent.server, &busy.server, &good.server]);
-    let response = client.commit(0, &id()).unwrap();
+    let response = client.commit(&id()).unwrap();
     assert_eq!(response.attempts, 3);
     assert_eq!(response.server_index, 2);
     assert_eq!(response.value.id, id());
@@ -180,30 +180,23 @@ fn write_fails_at_once_if_every_node_is_in_solo_mode() {
     let policy = RetryPolicy { outage_timeout, ..policy() };
     let client =
         Client::new(Servers::new([solo.server.clone()]).unwrap(), policy, StopSignal::new());
-    let error = client.commit(0, &id()).unwrap_err();
+    let error = client.commit(&id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     assert!(error.to_string().contains("1 of 3 nodes responds, and 2 are needed"), "{error}");
 }
 
-const TOO_SMALL: &str = r#"{"error":"raise memory_mib","code":"too_large","node_limit":true}"#;
-
 #[test]
-fn only_the_limit_of_one_node_sends_a_request_to_the_next() {
-    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
-    let rejecting = |body| MockServer::start(vec![respond("413 Payload Too Large", "", body)]);
-    let small = rejecting(TOO_SMALL);
-    assert_eq!(client(&[&small.server, &good.server]).commit(0, &id()).unwrap().attempts, 2);
-    let strict = rejecting(r#"{"error":"x","code":"too_large"}"#);
-    assert_eq!(client(&[&strict.server, &good.server]).commit(0, &id()).unwrap_err().attempts, 1);
-    for other in [&rejecting(TOO_SMALL).server, &dead_server()] {
-        let error = client(&[&small.server, other]).commit(0, &id()).unwrap_err();
-        assert!(error.attempts == 2 && error.to_string().contains("raise memory_mib"), "{error}");
-    }
-    let small = rejecting(TOO_SMALL);
-    let rejection = || respond("503 Service Unavailable", "", "busy");
-    let busy = MockServer::start(vec![rejection(), respond("200 OK", "", &record_json())]);
-    let response = client(&[&small.server, &dead_server(), &busy.server]).commit(0, &id());
-    assert_eq!(response.unwrap().server_index, 2);
+fn requests_take_turns_but_a_session_stays_with_its_server() {
+    let ok = || respond("200 OK", "", &record_json());
+    let first = MockServer::start(vec![ok(), ok(), ok(), ok(), MockAction::HangUp, ok()]);
+    let second = MockServer::start(vec![ok()]);
+    let client = client(&[&first.server, &second.server]);
+    let servers = |client: &Client| [(); 4].map(|()| client.commit(&id()).unwrap().server_index);
+    assert_eq!(servers(&client), [0, 1, 0, 1]);
+    let session = client.session();
+    assert_eq!(servers(&session), [0, 0, 1, 1]);
+    client.states.lock()[0].failure = None;
+    assert_eq!(servers(&session), [1; 4]);
 }
 
 #[test]
@@ -221,17 +214,17 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
             .with_attempt_timeout(Duration::from_millis(1));
         client
             .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
-            .commit(0, &id())
+            .commit(&id())
             .unwrap()
             .server_index
     };
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(server_for(&frozen), 1));
-        // These requests share one watcher.
+        // Two of these requests go to the frozen node, and share one watcher.
         let shared =
             client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY);
-        for client in [shared.clone(), shared] {
-            scope.spawn(move || assert_eq!(client.commit(0, &id()).unwrap().server_index, 1));
+        for client in [shared.clone(), shared.clone(), shared] {
+            scope.spawn(move || assert_eq!(client.commit(&id()).unwrap().server_index, 1));
         }
         scope.spawn(|| assert_eq!(server_for(&slow), 0));
         let reply = |mut stream: TcpStream| {
@@ -267,7 +260,7 @@ fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
     });
     let policy = RetryPolicy { total_timeout: FIRST_TIMEOUT, ..policy() };
     let client = client_with(&[&server], policy).waiting_for_work(FIRST_TIMEOUT..=TIMEOUT, TIMEOUT);
-    assert!(client.commit(0, &id()).unwrap().attempts > 1);
+    assert!(client.commit(&id()).unwrap().attempts > 1);
 }
 
 #[test]
@@ -278,7 +271,7 @@ fn only_a_trusted_server_gets_the_token_and_admin_requests() {
         let servers = Servers::new([mock.server.clone()]).unwrap().trusted_if(is_trusted);
         let client =
             Client::new(servers.with_token(TOKEN.parse().ok()), policy(), StopSignal::new());
-        client.commit(0, &id()).unwrap();
+        client.commit(&id()).unwrap();
         drop(client.restore(&"n1".parse().unwrap(), client.servers().nth(0)));
         let requests = format!("{:?}", mock.requests());
         assert_eq!([TOKEN, "/admin/"].map(|it| requests.contains(it)), [is_trusted; 2]);
@@ -301,12 +294,12 @@ fn dead_server_is_skipped_by_later_requests() {
     let dead = dead_server();
     let client = client(&[&dead, &good.server]);
     let started = clock::now();
-    assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
+    assert_eq!(client.commit(&id()).unwrap().attempts, 2);
     let cooldown_end = client.states.lock()[0].failure.unwrap().cooldown_end;
     assert!(cooldown_end >= started + COOLDOWN);
     // On a slow machine, the cooldown could end before the next request.
     client.states.lock()[0].failure.as_mut().unwrap().cooldown_end += TIMEOUT;
-    assert_eq!(client.commit(0, &id()).unwrap().attempts, 1);
+    assert_eq!([(); 2].map(|()| client.commit(&id()).unwrap().attempts), [1, 1]);
 }
 
 #[test]
@@ -314,7 +307,7 @@ fn permanent_error_is_not_retried() {
     let body = r#"{"error":"wrong passphrase","code":"no_payload"}"#;
     let strict = MockServer::start(vec![respond("422 Unprocessable Content", "", body)]);
     let client = client(&[&strict.server]);
-    let error = client.extract_bytes(0, b"x", Some("p")).unwrap_err();
+    let error = client.extract_bytes(b"x", Some("p")).unwrap_err();
     assert_eq!((error.attempts, error.outcome_unknown), (1, false));
     assert_eq!(
         error.to_string(),
@@ -334,7 +327,7 @@ fn untrusted_server_does_not_abort_retries() {
         stream.write_all(b"this is no TLS handshake")?;
         std::io::copy(&mut stream, &mut std::io::sink())
     });
-    let response = client(&[&busy.server, &untrusted]).commit(0, &id()).unwrap();
+    let response = client(&[&busy.server, &untrusted]).commit(&id()).unwrap();
     assert_eq!((response.attempts, response.server_index), (3, 0));
 }
 
@@ -342,11 +335,11 @@ fn untrusted_server_does_not_abort_retries() {
 fn outcome_is_unknown_only_if_the_write_was_sent() {
     let silent = MockServer::start(vec![MockAction::HangUp]);
     let twice = RetryPolicy { attempts_max: 2, ..policy() };
-    let error = client_with(&[&silent.server], twice).commit(0, &id()).unwrap_err();
+    let error = client_with(&[&silent.server], twice).commit(&id()).unwrap_err();
     assert!(error.outcome_unknown && error.attempts > 1, "{error}");
     assert!(matches!(error.last, ClientError::NoResponse { .. }));
 
-    let error = client_with(&[&dead_server()], twice).commit(0, &id()).unwrap_err();
+    let error = client_with(&[&dead_server()], twice).commit(&id()).unwrap_err();
     assert!(!error.outcome_unknown);
     assert!(error.to_string().contains("connection refused"), "{error}");
 }
@@ -355,14 +348,14 @@ fn outcome_is_unknown_only_if_the_write_was_sent() {
 fn retries_end_at_the_deadline() {
     let total_timeout = Duration::from_millis(50);
     let client = client_with(&[&dead_server()], RetryPolicy { total_timeout, ..policy() });
-    assert!(client.commit(0, &id()).unwrap_err().elapsed >= total_timeout);
+    assert!(client.commit(&id()).unwrap_err().elapsed >= total_timeout);
 }
 
 #[test]
 fn retry_after_beyond_the_deadline_fails_fast() {
     let busy =
         MockServer::start(vec![respond("429 Too Many Requests", "retry-after: 60\r\n", "{}")]);
-    let error = client(&[&busy.server]).commit(0, &id()).unwrap_err();
+    let error = client(&[&busy.server]).commit(&id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     assert!(error.elapsed < TIMEOUT, "it waited for the deadline");
     assert!(!error.outcome_unknown);
@@ -375,7 +368,7 @@ fn stopped_client_sends_nothing() {
     let stop = StopSignal::new();
     let client = Client::new(servers, policy(), stop.clone());
     stop.trigger();
-    let error = client.commit(0, &id()).unwrap_err();
+    let error = client.commit(&id()).unwrap_err();
     assert_eq!((error.attempts, error.last), (0, ClientError::Stopped));
     assert!(good.requests().is_empty());
 }
@@ -392,7 +385,7 @@ fn a_stopped_client_abandons_its_request_and_does_not_retry() {
         stop.trigger();
         (listener, connection)
     });
-    let error = client.commit(0, &id()).unwrap_err();
+    let error = client.commit(&id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     assert!(error.elapsed < TIMEOUT, "{error}");
     drop(silent.join());
@@ -423,7 +416,7 @@ fn an_embed_sends_its_fields_and_its_key() {
         report: true,
         robust: true,
     };
-    assert_eq!(client.embed_image(0, &id(), &request).unwrap().value, b"png");
+    assert_eq!(client.embed_image(&id(), &request).unwrap().value, b"png");
     let sent = good.requests().remove(0);
     assert!(sent.starts_with("POST /api/v1/embed HTTP/1.1\r\n"));
     let parts = [
@@ -448,7 +441,7 @@ fn an_embed_sends_its_fields_and_its_key() {
 fn ids_are_escaped_in_paths() {
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let client = client(&[&good.server]);
-    client.record(0, &"a?b#c%d".parse().unwrap()).unwrap();
+    client.record(&"a?b#c%d".parse().unwrap()).unwrap();
     assert!(good.requests()[0].starts_with("GET /api/v1/records/a%3Fb%23c%25d "));
     let after: RecordId = "x&y".parse().unwrap();
     let path = page(&RecordFilter::default(), Some(&after), 10, Consistency::Stale).path;
@@ -472,13 +465,13 @@ fn a_new_leader_needs_a_higher_term() {
 fn fails_fast_if_no_server_accepts_a_connection() {
     let policy = RetryPolicy { outage_timeout: Some(Duration::ZERO), ..policy() };
     let servers = Servers::new([dead_server()]).unwrap();
-    let error = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap_err();
+    let error = Client::new(servers, policy, StopSignal::new()).commit(&id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     // A server that accepts the connection is retried.
     let silent = MockServer::start(vec![MockAction::HangUp, respond("200 OK", "", &record_json())]);
     let servers = Servers::new([silent.server.clone()]).unwrap();
     let policy = RetryPolicy { outage_timeout: Some(TIMEOUT), ..policy };
-    let response = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap();
+    let response = Client::new(servers, policy, StopSignal::new()).commit(&id()).unwrap();
     assert_eq!(response.attempts, 2);
 }
 

@@ -110,8 +110,7 @@ impl Drill<'_> {
         });
         solo.ok_or("the survivor did not switch to solo mode")?;
         for _ in 0..SOLO_PROBES {
-            let embedded =
-                embed(&self.client, self.history, ClientRole::Probe, survivor.index, b"drill");
+            let embedded = embed(&self.client, self.history, ClientRole::Probe, b"drill");
             if let OpResult::Failed { cause } | OpResult::Unknown { cause } = &embedded {
                 return Err(format!("the survivor did not embed in solo mode: {cause}"));
             }

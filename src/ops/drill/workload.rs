@@ -56,10 +56,10 @@ impl Workload<'_> {
             next = clock::now().max(next + interval);
             if kind == OpKind::Embed {
                 let secret: [u8; SECRET_BYTES] = rng.random();
-                embed(self.client, self.history, ClientRole::Load, index, &secret);
+                embed(self.client, self.history, ClientRole::Load, &secret);
             } else {
                 let op = self.history.invoke(ClientRole::Load, kind, clock::uuid_v7().into());
-                let response = self.client.commit(index, &op.id);
+                let response = self.client.commit(&op.id);
                 complete(self.history, op, response, |response| acked(&response.value));
             }
         }
@@ -135,16 +135,15 @@ pub(super) fn commit(
     is_acked
 }
 
-/// Embeds `secret`, starting at the server with the index `first`.
+/// Embeds `secret`.
 pub(super) fn embed(
     client: &Client,
     history: &History,
     role: ClientRole,
-    first: usize,
     secret: &[u8],
 ) -> OpResult {
     let op = history.invoke(role, OpKind::Embed, clock::uuid_v7().into());
     let request = EmbedRequest { secret, ..EmbedRequest::default() };
-    let response = client.embed_image(first, &op.id, &request);
+    let response = client.embed_image(&op.id, &request);
     complete(history, op, response, embedded)
 }

@@ -321,7 +321,6 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
     if let HttpError::Service(ServiceError::Submit(cause)) = error {
         problem.error = explain(cause, cluster);
     }
-    problem.is_node_limit = matches!(error, HttpError::Service(ServiceError::MemoryLimit { .. }));
     let mut header = None;
     match error {
         HttpError::Service(ServiceError::Stego(StegoError::CoverTooSmall {

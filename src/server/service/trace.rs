@@ -188,7 +188,7 @@ impl Service {
             Err(error) if is_unreadable(&error) => response(sha256),
             Err(error @ ServiceError::MemoryLimit { .. }) if is_trusted => {
                 let message = format!("the file was not searched for watermarks: {error}");
-                let warning = Warning::new(stegcluster_api::trace::NOT_SEARCHED, message);
+                let warning = Warning::new("not_searched", message);
                 TraceResponse { warnings: vec![warning], ..response(sha256) }
             }
             Err(error) => return Err(error),

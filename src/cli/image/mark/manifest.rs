@@ -2,6 +2,7 @@
 //! [`Manifest::open`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -13,8 +14,6 @@ use stegcluster_api::record::Recipient;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _};
 
-/// The file that names the copies that are being requested. It stays behind if a run is interrupted.
-const PENDING_NAME: &str = ".stegcluster-pending";
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const RECIPIENT_COLUMN: usize = 0;
 const EMAIL_COLUMN: usize = 1;
@@ -31,42 +30,34 @@ pub struct Manifest {
     dir: PathBuf,
     /// By the copy's path, relative to `dir`.
     rows: BTreeMap<String, Row>,
-    /// The copies that an earlier run has recorded or requested, but whose files are missing.
-    missing: Vec<Row>,
-    /// The copies that a run has requested, but not written. By their paths, like `rows`.
-    pending: BTreeMap<String, Row>,
 }
 
 impl Manifest {
-    /// Reads the manifest in `dir`, without the rows whose files are gone. Creates it if needed.
+    /// Reads the manifest in `dir`, if there is one, without the rows whose files are gone.
     ///
     /// # Errors
-    /// It cannot be written, or another file has its name and `force` is not set.
-    pub fn open(dir: &Path, force: bool) -> Result<Self> {
-        let mut manifest = Self {
-            dir: dir.to_owned(),
-            rows: BTreeMap::new(),
-            missing: Vec::new(),
-            pending: BTreeMap::new(),
-        };
-        let path = manifest.path();
-        let rows = read_rows(&path)?;
-        if rows.is_none() {
-            Destination::open(&path, force).context("another file has the manifest's name")?;
-        }
-        for row in rows.unwrap_or_default() {
-            if dir.join(&row[FILE_COLUMN]).exists() {
-                manifest.rows.insert(row[FILE_COLUMN].clone(), row);
-            } else {
-                manifest.missing.push(row);
+    /// It cannot be read or written. It is never replaced then, because only its rows have the addresses.
+    pub fn open(dir: &Path) -> Result<Self> {
+        let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new() };
+        manifest.load()?;
+        Destination::open(&manifest.path(), true)?;
+        Ok(manifest)
+    }
+
+    /// Adds the rows of the file whose copies exist.
+    fn load(&mut self) -> Result<()> {
+        for row in read_rows(&self.path())? {
+            let file = &row[FILE_COLUMN];
+            if self.rows.contains_key(file) || self.dir.join(file).exists() {
+                self.rows.insert(file.clone(), row);
             }
         }
-        for row in read_rows(&dir.join(PENDING_NAME))?.unwrap_or_default() {
-            manifest.pending.insert(row[FILE_COLUMN].clone(), row.clone());
-            manifest.missing.push(row);
-        }
-        manifest.save()?;
-        Ok(manifest)
+        Ok(())
+    }
+
+    /// Returns true if it lists no copy.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     pub fn path(&self) -> PathBuf {
@@ -75,55 +66,13 @@ impl Manifest {
 
     /// Lists the copy at `path`, which begins with the manifest's directory.
     pub fn insert(&mut self, recipient: &ListedRecipient, path: &Path, record: &RecordId) {
-        let row = self.row(recipient, path, record);
-        self.rows.insert(row[FILE_COLUMN].clone(), row);
-    }
-
-    fn row(&self, recipient: &ListedRecipient, path: &Path, record: &RecordId) -> Row {
         let file = self.relative(path);
-        let known_email = || Some(self.rows.get(&file)?[EMAIL_COLUMN].clone());
+        let earlier =
+            self.rows.get(&file).filter(|row| row[RECIPIENT_COLUMN] == recipient.name.as_str());
+        let known_email = || Some(earlier?[EMAIL_COLUMN].clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
-        [recipient.name.to_string(), email, file, record.to_string()]
-    }
-
-    /// Returns the record that an earlier run in this directory has used for the missing copy at
-    /// `path`. The ledger cannot tell: its record for this name may be that of a namesake.
-    pub fn missing_record(&self, recipient: &ListedRecipient, path: &Path) -> Option<RecordId> {
-        let email = recipient.email.as_deref().unwrap_or_default();
-        let wanted = [recipient.name.as_str(), email, &self.relative(path)];
-        let row = self.missing.iter().rfind(|row| row[..RECORD_COLUMN] == wanted)?;
-        row[RECORD_COLUMN].parse().ok()
-    }
-
-    /// Notes that the copy for `path` is about to be requested with the id `record`. Until
-    /// [`Self::clear_pending`], the next run gets that id from [`Self::missing_record`].
-    ///
-    /// # Errors
-    /// The directory cannot be written.
-    pub fn set_pending(
-        &mut self,
-        to: &ListedRecipient,
-        path: &Path,
-        record: &RecordId,
-    ) -> Result<()> {
-        self.pending.insert(self.relative(path), self.row(to, path, record));
-        self.save_pending()
-    }
-
-    /// Ends [`Self::set_pending`] for `record`, once its copy is written or rejected.
-    pub fn clear_pending(&mut self, record: &RecordId) {
-        if self.pending.extract_if(.., |_, row| row[RECORD_COLUMN] == record.as_str()).count() > 0 {
-            // A row that stays behind does no harm.
-            let _ = self.save_pending();
-        }
-    }
-
-    fn save_pending(&self) -> Result<()> {
-        let path = self.dir.join(PENDING_NAME);
-        if self.pending.is_empty() {
-            return Ok(std::fs::remove_file(path)?);
-        }
-        write_rows(&path, self.pending.values())
+        self.rows
+            .insert(file.clone(), [recipient.name.to_string(), email, file, record.to_string()]);
     }
 
     /// Checks that no recipient would inherit the copies of a namesake, or get a second set.
@@ -161,11 +110,11 @@ impl Manifest {
         names.filter(|name| !current.contains(name)).unique().collect()
     }
 
-    /// Stops listing the file at `path` for `recipient`. The row of somebody else stays, because two
-    /// names may ask for the same path.
-    pub fn remove(&mut self, recipient: &Recipient, path: &Path) {
+    /// Removes the row of `path`, unless it has `record`, which is that of the file now there.
+    pub fn remove_if_swapped(&mut self, path: &Path, record: Option<&RecordId>) {
         let file = self.relative(path);
-        if self.rows.get(&file).is_some_and(|row| row[RECIPIENT_COLUMN] == recipient.as_str()) {
+        let listed = self.rows.get(&file).map(|row| row[RECORD_COLUMN].as_str());
+        if listed != record.map(RecordId::as_str) {
             self.rows.remove(&file);
         }
     }
@@ -174,11 +123,16 @@ impl Manifest {
         path.strip_prefix(&self.dir).unwrap_or(path).to_string_lossy().into_owned()
     }
 
-    /// Replaces the file atomically.
+    /// Calls `change`, and replaces the file atomically. Keeps the rows that another run has added meanwhile.
     ///
     /// # Errors
-    /// The file cannot be written.
-    pub fn save(&self) -> Result<()> {
+    /// The file cannot be read or written.
+    pub fn update(&mut self, change: impl FnOnce(&mut Self)) -> Result<()> {
+        // Some network file systems have no locks. Only simultaneous runs need this one.
+        let lock = File::open(Path::new(".").join(&self.dir));
+        let _ = lock.as_ref().map(File::lock);
+        self.load()?;
+        change(self);
         write_rows(&self.path(), self.rows.values())
     }
 }
@@ -193,9 +147,18 @@ fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Resul
     Destination::open(path, true)?.write(&file)
 }
 
-/// Returns `None` if there is no manifest at `path`.
-fn read_rows(path: &Path) -> Result<Option<Vec<Row>>> {
-    Ok(if path.exists() { parse(&files::read(path, u64::MAX)?) } else { None })
+/// Returns no rows if there is no file at `path`.
+fn read_rows(path: &Path) -> Result<Vec<Row>> {
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    parse(&files::read(path, u64::MAX)?).with_context(|| {
+        format!(
+            "{} is not CSV with the columns {}; correct or rename that file",
+            path.escaped(),
+            HEADER.join(",")
+        )
+    })
 }
 
 /// Returns the rows of `file`, or `None` if it is no manifest.
@@ -232,53 +195,35 @@ mod tests {
     fn rows_last_as_long_as_their_files_and_are_no_formulas() {
         let dir = tempfile::tempdir().unwrap();
         let list = RecipientList::parse(b"name,email\n\"=1,2\",a@x.org", &[]).unwrap();
-        let mut manifest = Manifest::open(dir.path(), false).unwrap();
+        let mut manifest = Manifest::open(dir.path()).unwrap();
         for name in ["-kept", "gone"] {
             manifest.insert(&list.recipients[0], &dir.path().join(name), &"r1".parse().unwrap());
         }
-        manifest.save().unwrap();
+        manifest.update(|_| ()).unwrap();
         std::fs::write(dir.path().join("-kept"), "").unwrap();
-        Manifest::open(dir.path(), false).unwrap();
+        Manifest::open(dir.path()).unwrap().update(|_| ()).unwrap();
         let expected = "recipient,email,file,record\n\"'=1,2\",a@x.org,'-kept,r1\n";
         assert_eq!(std::fs::read_to_string(manifest.path()).unwrap(), expected);
     }
 
     #[test]
-    fn pending_ids_survive_a_second_interruption() {
+    fn simultaneous_runs_keep_each_others_rows() {
         let dir = tempfile::tempdir().unwrap();
-        let list = RecipientList::parse(b"ida", &[]).unwrap();
-        let ida = &list.recipients[0];
-        let open = || Manifest::open(dir.path(), false).unwrap();
-        let id = |name: &str| name.parse::<RecordId>().unwrap();
-        for name in ["a", "b"] {
-            open().set_pending(ida, &dir.path().join(name), &id(name)).unwrap();
+        let list = RecipientList::parse(b"ida\ntom", &[]).unwrap();
+        let runs = [(); 2].map(|()| Manifest::open(dir.path()).unwrap());
+        for (mut manifest, to) in runs.into_iter().zip(&list.recipients) {
+            let path = dir.path().join(&to.directory);
+            std::fs::write(&path, "").unwrap();
+            manifest.update(|it| it.insert(to, &path, &"r1".parse().unwrap())).unwrap();
         }
-        open().clear_pending(&id("b"));
-        let missing = ["a", "b"].map(|name| open().missing_record(ida, &dir.path().join(name)));
-        assert_eq!(missing, [Some(id("a")), None]);
+        assert_eq!(Manifest::open(dir.path()).unwrap().rows.len(), 2);
     }
 
     #[test]
-    fn foreign_file_is_replaced_only_by_force() {
+    fn foreign_file_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(MANIFEST_NAME), "name,email\n").unwrap();
-        assert!(Manifest::open(dir.path(), false).is_err());
-        assert!(Manifest::open(dir.path(), true).unwrap().rows.is_empty());
-    }
-
-    #[test]
-    fn pending_record_is_only_for_the_same_person_and_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let person = |list: &str| RecipientList::parse(list.as_bytes(), &[]).unwrap().recipients;
-        let (tom, namesake) =
-            (&person("name,email\nTom,a@x.org")[0], &person("name,email\nTom,b@x.org")[0]);
-        let path = dir.path().join("a.png");
-        let record: RecordId = "r1".parse().unwrap();
-        Manifest::open(dir.path(), false).unwrap().set_pending(tom, &path, &record).unwrap();
-        let resumed = Manifest::open(dir.path(), false).unwrap();
-        assert_eq!(resumed.missing_record(tom, &path), Some(record));
-        assert_eq!(resumed.missing_record(namesake, &path), None);
-        assert_eq!(resumed.missing_record(tom, &dir.path().join("b.png")), None);
+        assert!(Manifest::open(dir.path()).is_err());
     }
 
     #[test]
@@ -296,20 +241,20 @@ mod tests {
                     assert!(!read.iter().any(is_formula), "{read:?}");
                 }
             }
-            assert_eq!(read_rows(&path).unwrap(), Some(vec![row]));
+            assert_eq!(read_rows(&path).unwrap(), [row]);
         }
     }
 
     #[test]
-    fn row_is_removed_only_for_its_own_recipient() {
+    fn row_is_removed_only_if_its_file_is_another_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let people = RecipientList::parse(b"O Brien\nO'Brien", &[]).unwrap().recipients;
-        let path = dir.path().join("a.O_Brien.png");
-        let mut manifest = Manifest::open(dir.path(), false).unwrap();
+        let people = RecipientList::parse(b"ida", &[]).unwrap().recipients;
+        let path = dir.path().join("a.ida.png");
+        let mut manifest = Manifest::open(dir.path()).unwrap();
         manifest.insert(&people[0], &path, &"r1".parse().unwrap());
-        manifest.remove(&people[1].name, &path);
-        assert_eq!(manifest.rows.len(), 1);
-        manifest.remove(&people[0].name, &path);
-        assert!(manifest.rows.is_empty());
+        manifest.remove_if_swapped(&path, Some(&"r1".parse().unwrap()));
+        assert!(!manifest.is_empty());
+        manifest.remove_if_swapped(&path, Some(&"r2".parse().unwrap()));
+        assert!(manifest.is_empty());
     }
 }

@@ -1,45 +1,46 @@
 //! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with [`run`].
 //!
-//! Several nodes work at once, each on one image. An image waits for the earlier ones that may want its
-//! names, so the names do not depend on which node is faster.
+//! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the copies that
+//! are missing, and lists them in a `manifest`.
 
 mod manifest;
-mod names;
+mod plan;
 
-use std::collections::{BTreeMap, HashSet};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use serde::Serialize;
-use stegcluster_api::codec::{Consistency, MarkResponse, RecordView, copy_name, delivered_name};
+use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, counted};
-use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::limits::RECORDS_PAGE;
-use stegcluster_api::problem::Code;
+use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
-use stegcluster_imaging::format::FileFormat;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
+use stegcluster_ops::client::{Client, MarkRequest};
 use stegcluster_platform::clock;
-use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness, Warning};
+use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
+use stegcluster_watermark::CopyOptions;
 
 use self::manifest::Manifest;
-use self::names::{Claim, NameAllocator, NameClaims};
-use super::batch::{Batch, BatchImage, Processed};
-use super::dispatch::Worker;
+use self::plan::{CopyPath, Delivery, ImagePlan, Layout};
+use super::batch::{Batch, Job, Messages, Processed};
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _, is_stdio, read};
 use crate::shared::output;
 use crate::shared::servers::ServersArgs;
+
+const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an earlier run keep the old \
+    metadata; --force makes all copies again";
 
 /// Watermark a copy of an image for each recipient
 ///
@@ -50,7 +51,8 @@ use crate::shared::servers::ServersArgs;
 /// A copy of one image is named like photo.press.jpg. With several images, each recipient gets a
 /// directory, in which the copies keep their names; only a single --for without --out puts them
 /// beside the images. With directories or --for-file, manifest.csv lists recipient, address, file
-/// and record. Repeating a command makes only the missing copies.
+/// and record. Repeating a command makes only the missing copies. If two copies would get the same
+/// path, none is made.
 ///
 /// Several images are shared among the nodes that you name in --servers, that you run on this host, or
 /// that use TLS. A node on another machine needs a token.
@@ -88,8 +90,8 @@ pub struct MarkArgs {
     /// Also mark the images in subdirectories; --out gets the same subdirectories
     #[arg(long, short)]
     recursive: bool,
-    /// Format of the copies: jpeg, png, webp, or auto (a JPEG stays a JPEG, other lossy images
-    /// become JPEG or WebP, lossless ones PNG)
+    /// Format of the copies: jpeg, png, webp, or auto (a JPEG or a HEIC gives a JPEG, a lossy WebP or
+    /// AVIF a WebP, and a lossless image a PNG)
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: CopyFormat,
     /// Fill transparent areas: white or black
@@ -114,61 +116,48 @@ struct ExistingOutput<'a> {
     existed: bool,
 }
 
-/// Where the copies go.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Layout {
-    /// Side by side, with the recipient in each name.
-    Flat,
-    /// Into a directory for each recipient.
-    ByRecipient,
-    /// The only copy goes to standard output.
-    Stdout,
-}
-
 /// An image that is being marked.
-struct Source {
-    place: Place,
+struct Source<'a> {
+    path: &'a Path,
     bytes: Vec<u8>,
     sha256: Digest,
-    /// The media types that its copies may get.
-    media_types: &'static [&'static str],
+    /// This is computed only if a copy was made from a file with another SHA-256.
+    pixel_digest: OnceCell<Option<Digest>>,
+    /// The media type that its copies get.
+    media_type: &'static str,
+    /// Sends the requests for all copies to one node, which then prepares the image only once.
+    session: Client,
 }
 
-/// Where an image is, and where its copies go.
-struct Place {
-    path: PathBuf,
-    /// True if the image was found in a directory, and not named by the user.
-    is_in_directory: bool,
-    /// The directory with the manifest and the recipients' directories.
-    root: PathBuf,
-    /// The image's directory, relative to the directory argument.
-    subdirectory: PathBuf,
+/// What became of one recipient's copy of an image.
+enum CopyOutcome {
+    Written(Box<MarkResponse>),
+    /// An earlier run has made it.
+    Kept(Box<RecordView>),
+    /// Its path is taken or unusable. The image's other copies are made all the same.
+    Blocked {
+        error: anyhow::Error,
+        occupant: Occupant,
+    },
 }
 
-/// What became of the copies of one image.
-#[derive(Default)]
-struct Outcome {
-    written: Vec<PathBuf>,
-    is_weak: bool,
-    warnings: HashSet<Warning>,
-    /// The errors of the copies whose files cannot be written.
-    blocked: Vec<String>,
+/// The file that has a copy's path.
+enum Occupant {
+    /// A marked copy with this record.
+    Copy(RecordId),
+    /// The unmarked image itself.
+    Original,
+    /// Anything else. It may be the right copy, with new metadata.
+    Unknown,
 }
 
-/// The state of one run of the command, which all workers share.
+/// The state of one run of the command, which all jobs share.
 struct Marker<'a> {
     args: &'a MarkArgs,
-    client: Client,
-    /// For lookups. If several nodes work, one of them may not have the records of another yet.
-    consistency: Consistency,
-    recipients: &'a [ListedRecipient],
-    layout: Layout,
-    /// By their directory.
-    manifests: Mutex<BTreeMap<PathBuf, Manifest>>,
-    names: Mutex<NameAllocator>,
-    claims: NameClaims,
-    /// The canonical paths of all input files.
-    inputs: HashSet<PathBuf>,
+    client: &'a Client,
+    delivery: &'a Delivery<'a>,
+    /// Maps each directory with a manifest to that manifest.
+    manifests: BTreeMap<PathBuf, Mutex<Manifest>>,
     counts: Mutex<CopyCounts>,
 }
 
@@ -179,8 +168,8 @@ struct CopyCounts {
     /// How many of the written copies have a weak watermark.
     weak: usize,
     /// The copies that an earlier run made.
-    existing: usize,
-    /// How many of the existing copies have a record without options.
+    kept: usize,
+    /// How many of the kept copies have a record without options.
     unchecked: usize,
 }
 
@@ -188,29 +177,26 @@ struct CopyCounts {
 /// does not stop the other images.
 ///
 /// # Errors
-/// The recipients cannot be read, a pattern matches nothing, or `--out` is unusable.
-pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
+/// The recipients cannot be read or contradict a manifest, two copies would get the same path, or `--out`
+/// is unusable.
+pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
     let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
-    let layout = prepare_layout(args, &batch, recipients.len())?;
-    let client = args.servers.watermark_client()?;
-    let server_count = client.servers().len();
-    let marker = Marker {
-        args,
-        client,
-        consistency: if server_count > 1 { Consistency::Linearizable } else { Consistency::Stale },
+    let MarkArgs { format, background, metadata, .. } = *args;
+    let delivery = Delivery {
         recipients: &recipients,
-        layout,
-        manifests: Mutex::default(),
-        names: Mutex::default(),
-        inputs: batch.paths().filter_map(|path| path.canonicalize().ok()).collect(),
-        counts: Mutex::default(),
-        claims: NameClaims::default(),
+        layout: prepare_layout(args, &batch, recipients.len())?,
+        out: args.out.as_deref(),
+        options: CopyOptions { format, background, metadata: metadata.into() },
     };
-    let claim = |image: &BatchImage| marker.claim(image);
+    let jobs = plan::plan(batch.take_images(), &delivery)?;
+    let manifests = open_manifests(args, &delivery, &jobs)?;
+    let client = args.servers.watermark_client()?;
+    let marker =
+        Marker { args, client: &client, delivery: &delivery, manifests, counts: Mutex::default() };
     let marked =
-        batch.run(server_count, claim, |(place, _claim), worker| marker.mark(place, worker)).len();
+        batch.run(&client, jobs, |path, plan, messages| marker.mark(path, plan?, messages)).len();
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
     let copies = counted(counts.written, "copy");
@@ -219,18 +205,18 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
 }
 
 /// Chooses the layout, and checks that `--out` can take it.
-fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::Result<Layout> {
+fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> Result<Layout> {
     match &args.out {
         Some(out) if is_stdio(out) => {
             let is_single = !batch.is_several() && recipients == 1;
-            anyhow::ensure!(is_single, "--out - takes only one copy; name a directory");
+            ensure!(is_single, "--out - takes only one copy; name a directory");
             // Reject a terminal before any node is asked.
             Destination::open_binary(out, args.force)?;
             return Ok(Layout::Stdout);
         }
         Some(out) => {
             let is_file_name = !out.is_dir() && files::has_image_extension(out);
-            anyhow::ensure!(!is_file_name, "--out takes a directory, not {}", out.escaped());
+            ensure!(!is_file_name, "--out takes a directory, not {}", out.escaped());
             files::create_dir(out)?;
         }
         None => {}
@@ -240,92 +226,264 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::
     Ok(if batch.is_several() && is_delivery { Layout::ByRecipient } else { Layout::Flat })
 }
 
-impl Marker<'_> {
-    /// Decides where the copies of `image` go, and waits until no earlier image competes for their names.
-    fn claim(&self, image: &BatchImage) -> (Place, Claim<'_>) {
-        let parent = image.path.parent().unwrap_or(Path::new(""));
-        let input_root = image.root.as_deref().unwrap_or(parent);
-        let place = Place {
-            path: image.path.clone(),
-            is_in_directory: image.root.is_some(),
-            root: self.args.out.as_deref().unwrap_or(input_root).to_owned(),
-            subdirectory: parent.strip_prefix(input_root).unwrap_or(Path::new("")).to_owned(),
-        };
-        // A claim covers all extensions.
-        let wanted = self.recipients.iter().map(|to| self.wanted_path(&place, to, "image/png"));
-        let claim = self.claims.claim(wanted);
-        (place, claim)
+/// Opens the manifest of each directory that gets copies, if this run has manifests.
+fn open_manifests(
+    args: &MarkArgs,
+    delivery: &Delivery,
+    jobs: &[Job<Result<ImagePlan>>],
+) -> Result<BTreeMap<PathBuf, Mutex<Manifest>>> {
+    let has_manifests = match delivery.layout {
+        Layout::Flat => args.for_file.is_some(),
+        Layout::ByRecipient => true,
+        Layout::Stdout => false,
+    };
+    let mut manifests = BTreeMap::new();
+    if has_manifests {
+        for root in jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.root).unique() {
+            let manifest = Manifest::open(root)?;
+            manifest.check_addresses(delivery.recipients)?;
+            manifests.insert(root.clone(), Mutex::new(manifest));
+        }
     }
+    Ok(manifests)
+}
 
-    /// Makes the missing copies of one image. Lists the copies that it wrote, also after an error.
-    fn mark(&self, place: Place, worker: &Worker) -> anyhow::Result<Processed<()>> {
-        let bytes = files::read_image(&place.path, FILES_BYTES_MAX)?;
+impl Marker<'_> {
+    /// Makes the missing copies of one image. Lists those that exist, also after an error.
+    fn mark(&self, path: &Path, plan: ImagePlan, messages: &mut Messages) -> Result<Processed<()>> {
+        let ImagePlan { root, media_type, piped, may_be_copy, targets } = plan;
+        let bytes = match piped {
+            Some(bytes) => bytes,
+            None => files::read_image(path, FILES_BYTES_MAX)?,
+        };
         let sha256 = Digest::sha256(&bytes);
-        if place.is_in_directory && self.record_of_copy(sha256, worker)?.is_some() {
+        if may_be_copy && self.record_of_copy(sha256)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
         }
-        self.open_manifest(&place.root)?;
-        let media_types = possible_media_types(&bytes, self.args.format);
-        let source = Source { place, bytes, sha256, media_types };
-        let mut outcome = Outcome::default();
-        let result = self.recipients.iter().enumerate().try_for_each(|(index, to)| {
-            self.provide_copy(&source, to, &mut outcome, worker)
-                .with_context(|| self.no_copy_from(index))
+        let session = self.client.session();
+        let source =
+            Source { path, bytes, sha256, pixel_digest: OnceCell::new(), media_type, session };
+        let mut outcomes = Vec::new();
+        let result = self.delivery.recipients.iter().zip(&targets).try_for_each(|(to, target)| {
+            outcomes.push(self.provide_copy(&source, &to.name, target)?);
+            anyhow::Ok(())
         });
-        if !self.args.json && !outcome.written.is_empty() {
-            worker.print(self.describe(&source, &outcome));
+        self.report(&source, &targets, &outcomes, messages)?;
+        if let Some(manifest) = self.manifests.get(&root)
+            && !outcomes.is_empty()
+        {
+            manifest.lock().update(|manifest| self.list_copies(manifest, &targets, &outcomes))?;
         }
-        self.with_manifest(&source, |manifest| manifest.save()).transpose()?;
-        result?;
-        anyhow::ensure!(outcome.blocked.is_empty(), "{}", outcome.blocked.join("\n  "));
+        let errors = outcomes.iter().filter_map(|outcome| match outcome {
+            CopyOutcome::Blocked { error, .. } => Some(format!("{error:#}")),
+            CopyOutcome::Written(_) | CopyOutcome::Kept(_) => None,
+        });
+        let mut errors = errors.collect_vec();
+        if let Err(error) = result {
+            errors.push(self.no_copy_from(outcomes.len()));
+            return Err(error.context(errors.join("\n  ")));
+        }
+        ensure!(errors.is_empty(), "{}", errors.join("\n  "));
         Ok(Processed::Done(()))
     }
 
     /// Says that the recipients from `index` onwards get no copy.
     fn no_copy_from(&self, index: usize) -> String {
-        let name = &self.recipients[index].name;
-        match self.recipients.len() - index - 1 {
+        let name = &self.delivery.recipients[index].name;
+        match self.delivery.recipients.len() - index - 1 {
             0 => format!("no copy for {name}"),
             more => format!("no copy for {name} and {more} more"),
         }
     }
 
-    fn open_manifest(&self, root: &Path) -> anyhow::Result<()> {
-        let mut manifests = self.manifests.lock();
-        if self.has_manifests() && !manifests.contains_key(root) {
-            let manifest = Manifest::open(root, self.args.force)?;
-            manifest.check_addresses(self.recipients)?;
-            manifests.insert(root.to_owned(), manifest);
-        }
-        Ok(())
-    }
-
-    /// Calls `access` with the manifest that lists the copies of `source`, if there is one.
-    fn with_manifest<T>(
+    /// Keeps the copy that an earlier run has made, or else makes it.
+    fn provide_copy(
         &self,
         source: &Source,
-        access: impl FnOnce(&mut Manifest) -> T,
-    ) -> Option<T> {
-        self.manifests.lock().get_mut(&source.place.root).map(access)
-    }
-
-    fn has_manifests(&self) -> bool {
-        match self.layout {
-            Layout::Flat => self.args.for_file.is_some(),
-            Layout::ByRecipient => true,
-            Layout::Stdout => false,
+        to: &Recipient,
+        target: &CopyPath,
+    ) -> Result<CopyOutcome> {
+        let CopyPath { path, is_input } = target;
+        let exists = !is_stdio(path) && path.is_file();
+        let blocked = |occupant, error| Ok(CopyOutcome::Blocked { error, occupant });
+        if exists && (*is_input || !self.args.force) {
+            let name = path.escaped();
+            let sha256 = Digest::sha256(&read(path, DECODE_BYTES_MAX)?);
+            match self.record_of_copy(sha256)? {
+                Some(_) if self.args.force => {}
+                Some(view) => {
+                    return match self.check_existing(source, to, path, &view.record) {
+                        Ok(()) => Ok(CopyOutcome::Kept(Box::new(view))),
+                        Err(error) => blocked(Occupant::Copy(view.record.id), error),
+                    };
+                }
+                None if sha256 == source.sha256 && !is_input => {
+                    let error = anyhow!(
+                        "{name} exists already, and is the unmarked original; do not send it to {to}; \
+                         --force overwrites it"
+                    );
+                    return blocked(Occupant::Original, error);
+                }
+                None if *is_input => {
+                    let error = anyhow!(
+                        "the copy for {to} would overwrite {name}, which is no copy in this ledger; \
+                         rename that file"
+                    );
+                    return blocked(Occupant::Unknown, error);
+                }
+                None => {
+                    let error = anyhow!(
+                        "{name} exists already, but this ledger has no record of it: it was edited, is no \
+                         copy, or belongs to another ledger. Trace it before you send it to {to}, or \
+                         overwrite it with --force"
+                    );
+                    return blocked(Occupant::Unknown, error);
+                }
+            }
+        }
+        // Fail before the ledger records a copy that cannot be written.
+        match Destination::open(path, self.args.force) {
+            Ok(destination) => self.write_copy(source, to, &destination),
+            Err(error) => blocked(Occupant::Unknown, error),
         }
     }
 
-    /// Returns the line about the new copies of an image.
-    fn describe(&self, source: &Source, outcome: &Outcome) -> String {
-        let robustness = if outcome.is_weak { Robustness::Weak } else { Robustness::Strong };
-        if self.layout == Layout::ByRecipient {
-            let copies = counted(outcome.written.len(), "copy");
-            return format!("{}: {copies}, {robustness} watermark\n", source.place.path.escaped());
+    /// Returns the record of the file with this digest, if it is a watermarked copy.
+    fn record_of_copy(&self, sha256: Digest) -> Result<Option<RecordView>> {
+        // Among several nodes, this one may not have the records of another yet.
+        let is_alone = self.client.servers().len() == 1;
+        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
+        let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
+        let page = self.client.records(&filter, None, RECORDS_PAGE, consistency)?.value;
+        let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
+        Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
+    }
+
+    /// Fails unless `record`, which is that of the file at `path`, shows the wanted copy. One that was made
+    /// with other options may have a GPS position, for example.
+    fn check_existing(
+        &self,
+        source: &Source,
+        to: &Recipient,
+        path: &Path,
+        record: &Record,
+    ) -> Result<()> {
+        let MarkArgs { format, background, metadata, .. } = *self.args;
+        let keep_metadata = metadata.and_then(Metadata::to_keep);
+        let wanted = MarkOptions { format, background, keep_metadata };
+        let mark = record.mark.as_ref().context("the record is not that of a copy")?;
+        let reason = match mark.options {
+            _ if mark.recipient.as_ref() != Some(to) => {
+                format!("and is a copy for {}; do not send it to {to}", mark.display_recipient())
+            }
+            _ if !source.is_original_of(record) => {
+                "and is a copy of another image, or the image was edited since".to_owned()
+            }
+            Some(options) if options != wanted => {
+                format!("from other options ({})", output::mark_flags(options))
+            }
+            None if matches!(metadata, Some(Metadata::NoLocation | Metadata::None)) => {
+                "and its record is too old to show which metadata it has".to_owned()
+            }
+            Some(_) | None => return Ok(()),
+        };
+        bail!("{} exists already, {reason}; --force overwrites it", path.escaped())
+    }
+
+    /// Requests a copy, and writes it to `destination`.
+    fn write_copy(
+        &self,
+        source: &Source,
+        recipient: &Recipient,
+        destination: &Destination,
+    ) -> Result<CopyOutcome> {
+        let MarkArgs { format, background, metadata, .. } = *self.args;
+        let title = match &self.args.title {
+            Some(title) => Some(title.clone()),
+            None if is_stdio(source.path) => None,
+            None => Title::from_file_name(&files::base_name(source.path)),
+        };
+        let title = title.as_ref();
+        let request =
+            MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
+        let mut response = source.session.mark(&clock::uuid_v7().into(), &request)?.value;
+        ensure!(
+            response.media_type == source.media_type,
+            "the node made {} instead of {}; choose one with --format",
+            response.media_type,
+            source.media_type
+        );
+        let copy = STANDARD.decode(std::mem::take(&mut response.image_b64));
+        destination.write(&copy.context("the response is not valid base64")?)?;
+        Ok(CopyOutcome::Written(Box::new(response)))
+    }
+
+    fn list_copies(&self, manifest: &mut Manifest, targets: &[CopyPath], outcomes: &[CopyOutcome]) {
+        for (to, target, outcome) in itertools::izip!(self.delivery.recipients, targets, outcomes) {
+            let path = &target.path;
+            match outcome {
+                CopyOutcome::Written(new) => manifest.insert(to, path, &new.record.record.id),
+                CopyOutcome::Kept(view) => manifest.insert(to, path, &view.record.id),
+                // A mail merge must send neither somebody else's copy nor the original.
+                CopyOutcome::Blocked { occupant, .. } => match occupant {
+                    Occupant::Copy(id) => manifest.remove_if_swapped(path, Some(id)),
+                    Occupant::Original => manifest.remove_if_swapped(path, None),
+                    Occupant::Unknown => {}
+                },
+            }
         }
-        let paths = outcome.written.iter().map(|path| path.escaped()).join(", ");
-        format!("{paths}: {robustness} watermark\n")
+    }
+
+    /// Counts the copies of one image, and describes them.
+    fn report(
+        &self,
+        source: &Source,
+        targets: &[CopyPath],
+        outcomes: &[CopyOutcome],
+        messages: &mut Messages,
+    ) -> Result<()> {
+        let mut written = Vec::new();
+        let mut kept = Vec::new();
+        for (CopyPath { path, .. }, outcome) in targets.iter().zip(outcomes) {
+            let line = match outcome {
+                CopyOutcome::Written(response) => {
+                    written.push((path, response));
+                    output::json_line(Some(source.path), Some(path), response)?
+                }
+                CopyOutcome::Kept(record) => {
+                    kept.push(&record.record);
+                    let fields = ExistingOutput { record, existed: true };
+                    output::json_line(Some(source.path), Some(path), &fields)?
+                }
+                CopyOutcome::Blocked { .. } => continue,
+            };
+            if self.args.json {
+                messages.print(line);
+            }
+        }
+        for warning in written.iter().flat_map(|(_, response)| &response.warnings).unique() {
+            messages.warn(source.path, &warning_text(warning));
+        }
+        if kept.iter().any(|record| record.cover_sha256 != source.sha256) {
+            messages.warn(source.path, EARLIER_METADATA);
+        }
+        let weak = written.iter().filter(|(_, it)| it.robustness == Robustness::Weak).count();
+        if !self.args.json && !written.is_empty() {
+            let robustness = if weak > 0 { Robustness::Weak } else { Robustness::Strong };
+            let subject = if self.delivery.layout == Layout::ByRecipient {
+                format!("{}: {},", source.path.escaped(), counted(written.len(), "copy"))
+            } else {
+                written.iter().map(|(path, _)| path.escaped()).join(", ") + ":"
+            };
+            messages.print(format!("{subject} {robustness} watermark\n"));
+        }
+        let mut counts = self.counts.lock();
+        counts.written += written.len();
+        counts.weak += weak;
+        counts.kept += kept.len();
+        let marks = kept.iter().flat_map(|record| &record.mark);
+        counts.unchecked += marks.filter(|mark| mark.options.is_none()).count();
+        Ok(())
     }
 
     fn print_notes(&self, counts: CopyCounts) {
@@ -333,8 +491,8 @@ impl Marker<'_> {
             true => output::progress(&line),
             false => output::print(&(line + "\n")),
         };
-        if counts.existing > 0 {
-            print(format!("kept {} of an earlier run", counted(counts.existing, "copy")));
+        if counts.kept > 0 {
+            print(format!("kept {} of an earlier run", counted(counts.kept, "copy")));
         }
         if counts.unchecked > 0 {
             output::eprint(&format!(
@@ -343,9 +501,9 @@ impl Marker<'_> {
                 counted(counts.unchecked, "older copy")
             ));
         }
-        for manifest in self.manifests.lock().values() {
+        for manifest in self.manifests.values().map(Mutex::lock).filter(|it| !it.is_empty()) {
             print(format!("the copies are listed in {}", manifest.path().escaped()));
-            let others = manifest.other_names(self.recipients).join("; ");
+            let others = manifest.other_names(self.delivery.recipients).join("; ");
             if !others.is_empty() {
                 output::warn(
                     &manifest.path(),
@@ -354,320 +512,26 @@ impl Marker<'_> {
             }
         }
     }
-
-    /// Returns the record of the file with this digest, if it is a watermarked copy.
-    fn record_of_copy(
-        &self,
-        sha256: Digest,
-        worker: &Worker,
-    ) -> anyhow::Result<Option<RecordView>> {
-        let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
-        let page = worker.send(|first| {
-            self.client.records(first, &filter, None, RECORDS_PAGE, self.consistency)
-        })?;
-        let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
-        Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
-    }
-
-    /// Returns the path that a copy gets, unless another file needs it.
-    fn wanted_path(&self, place: &Place, to: &ListedRecipient, media_type: &str) -> PathBuf {
-        let name = place.file_name().unwrap_or_else(|| "image".into());
-        let dir = |dir: &Path| dir.join(&place.subdirectory);
-        match self.layout {
-            Layout::Flat => dir(&place.root).join(copy_name(&name, &to.name, media_type)),
-            Layout::ByRecipient => {
-                dir(&place.root.join(&to.directory)).join(delivered_name(&name, media_type))
-            }
-            Layout::Stdout => files::STDIO.into(),
-        }
-    }
-
-    /// Returns a path like `wanted` that no other copy has. Never returns the path of an original
-    /// of this batch, which `--force` would overwrite.
-    fn free_path(&self, wanted: &Path, worker: &Worker) -> anyhow::Result<PathBuf> {
-        loop {
-            let path = self.names.lock().first_unused(wanted);
-            let is_input = path.canonicalize().is_ok_and(|path| self.inputs.contains(&path));
-            if !is_input || self.record_of_copy(file_digest(&path)?, worker)?.is_some() {
-                return Ok(path);
-            }
-            self.names.lock().reserve(&path);
-        }
-    }
-
-    /// Keeps the copy for `to` that an earlier run has made, or else makes it. Adds the result to `outcome`.
-    fn provide_copy(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        outcome: &mut Outcome,
-        worker: &Worker,
-    ) -> anyhow::Result<()> {
-        let mut paths = Vec::new();
-        for media_type in source.media_types {
-            let path = self.free_path(&self.wanted_path(&source.place, to, media_type), worker)?;
-            if let Some(record) = self.existing_copy(source, &to.name, &path, worker)? {
-                self.names.lock().reserve(&path);
-                self.check_options(&record.record, &path)?;
-                self.counts.lock().existing += 1;
-                self.add_to_manifest(source, to, &path, &record.record.id);
-                return self.print_json(
-                    source,
-                    &path,
-                    &ExistingOutput { record: &record, existed: true },
-                    worker,
-                );
-            }
-            // A file that was swapped or edited must not stay listed for this recipient.
-            self.with_manifest(source, |manifest| manifest.remove(&to.name, &path));
-            paths.push(path);
-        }
-        // Fail before the ledger records a copy that cannot be written.
-        match paths.iter().map(|path| Destination::open(path, self.args.force)).collect() {
-            Ok(candidates) => self.write_copy(source, to, candidates, outcome, worker)?,
-            Err(error) => outcome.blocked.push(format!("{error:#}")),
-        }
-        Ok(())
-    }
-
-    fn add_to_manifest(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        path: &Path,
-        record: &RecordId,
-    ) {
-        self.with_manifest(source, |manifest| {
-            manifest.clear_pending(record);
-            manifest.insert(to, path, record);
-        });
-    }
-
-    /// Requests a copy, and writes it to one of `candidates`, or else under a free name.
-    fn write_copy(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        candidates: Vec<Destination>,
-        outcome: &mut Outcome,
-        worker: &Worker,
-    ) -> anyhow::Result<()> {
-        let paths: Vec<PathBuf> = candidates.iter().map(|it| it.path().to_owned()).collect();
-        let mut response = self.request_copy(source, to, &paths, worker)?;
-        let copy = STANDARD.decode(std::mem::take(&mut response.image_b64))?;
-        let path =
-            self.final_path(&self.wanted_path(&source.place, to, &response.media_type), worker)?;
-        let destination = match candidates.into_iter().find(|it| it.path() == path) {
-            Some(destination) => destination,
-            None => Destination::open(&path, self.args.force)?,
-        };
-        destination.write(&copy)?;
-        self.add_to_manifest(source, to, &path, &response.record.record.id);
-
-        let is_weak = response.robustness == Robustness::Weak;
-        outcome.is_weak |= is_weak;
-        {
-            let mut counts = self.counts.lock();
-            counts.written += 1;
-            counts.weak += usize::from(is_weak);
-        }
-        self.print_json(source, &path, &response, worker)?;
-        outcome.written.push(path);
-        let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
-        new.for_each(|warning| worker.warn(&source.place.path, &warning_text(warning)));
-        Ok(())
-    }
-
-    /// Returns the record of the file at `path`, if the ledger proves that it is the wanted copy.
-    fn existing_copy(
-        &self,
-        source: &Source,
-        recipient: &Recipient,
-        path: &Path,
-        worker: &Worker,
-    ) -> anyhow::Result<Option<RecordView>> {
-        if self.args.force || is_stdio(path) || !path.is_file() {
-            return Ok(None);
-        }
-        let Some(view) = self.record_of_copy(file_digest(path)?, worker)? else {
-            return Ok(None);
-        };
-        if source.has_copy(&view.record, recipient) {
-            return Ok(Some(view));
-        }
-        let owner = view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient());
-        let difference = if owner == recipient.as_str() {
-            "this is a copy of another file, or the image or its metadata has changed since"
-                .to_owned()
-        } else {
-            format!("this is a copy for {owner}; do not send it to {recipient}")
-        };
-        worker.warn(path, &difference);
-        Ok(None)
-    }
-
-    /// Fails if the copy at `path` was made with other options. It may have a GPS position, for
-    /// example. If its `record` has no options, fails only if the user has asked to remove metadata.
-    fn check_options(&self, record: &Record, path: &Path) -> anyhow::Result<()> {
-        let MarkArgs { format, background, metadata, .. } = *self.args;
-        let keep_metadata = metadata.and_then(Metadata::to_keep);
-        let wanted = MarkOptions { format, background, keep_metadata };
-        let path = path.escaped();
-        match record.mark.as_ref().and_then(|mark| mark.options) {
-            Some(options) => anyhow::ensure!(
-                options == wanted,
-                "{path} exists already, from other options ({}); --force overwrites it",
-                output::mark_flags(options)
-            ),
-            None if matches!(metadata, Some(Metadata::NoLocation | Metadata::None)) => {
-                anyhow::bail!(
-                    "{path} exists already, and its record is too old to show which metadata it has; \
-                 --force overwrites it"
-                )
-            }
-            None => self.counts.lock().unchecked += 1,
-        }
-        Ok(())
-    }
-
-    fn send(
-        &self,
-        source: &Source,
-        recipient: &Recipient,
-        id: &RecordId,
-        worker: &Worker,
-    ) -> Result<MarkResponse, RetryError> {
-        let MarkArgs { format, background, metadata, .. } = *self.args;
-        let title =
-            self.args.title.clone().or_else(|| Title::from_file_name(&source.place.file_name()?));
-        let title = title.as_ref();
-        let request =
-            MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
-        worker.send(|first| self.client.mark(first, id, &request))
-    }
-
-    /// Asks a node for the copy that will get one of `paths`. An earlier run may have been
-    /// interrupted after the ledger recorded that copy. Repeating its request then gives the same
-    /// file, and no second record.
-    fn request_copy(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        paths: &[PathBuf],
-        worker: &Worker,
-    ) -> anyhow::Result<MarkResponse> {
-        let new_id = RecordId::from(clock::uuid_v7());
-        let Some(path) = paths.first() else {
-            return Ok(self.send(source, &to.name, &new_id, worker)?);
-        };
-        let send = |id: &RecordId| -> anyhow::Result<MarkResponse> {
-            self.with_manifest(source, |manifest| manifest.set_pending(to, path, id))
-                .transpose()?;
-            let result = self.send(source, &to.name, id, worker);
-            if result.as_ref().is_err_and(is_rejection) {
-                self.with_manifest(source, |manifest| manifest.clear_pending(id));
-            }
-            Ok(result?)
-        };
-        if self.args.force {
-            return send(&new_id);
-        }
-        let earlier_id = self.with_manifest(source, |manifest| {
-            paths.iter().find_map(|path| manifest.missing_record(to, path))
-        });
-        match earlier_id.flatten().as_ref().map(send) {
-            // That copy was made from another image, or with other options.
-            Some(Err(error)) if error.downcast_ref().is_some_and(is_conflict) => send(&new_id),
-            Some(result) => result,
-            None => send(&new_id),
-        }
-    }
-
-    /// Reserves a path like `wanted` for a new copy. If the name is taken after all, tries another: the
-    /// ledger has already recorded the copy.
-    fn final_path(&self, wanted: &Path, worker: &Worker) -> anyhow::Result<PathBuf> {
-        loop {
-            let path = self.free_path(wanted, worker)?;
-            let is_new = self.names.lock().reserve(&path);
-            if is_new && Destination::open(&path, self.args.force).is_ok() {
-                return Ok(path);
-            }
-        }
-    }
-
-    fn print_json(
-        &self,
-        source: &Source,
-        copy: &Path,
-        fields: &impl Serialize,
-        worker: &Worker,
-    ) -> anyhow::Result<()> {
-        if self.args.json {
-            worker.print(output::json_line(Some(&source.place.path), Some(copy), fields)?);
-        }
-        Ok(())
-    }
 }
 
-impl Place {
-    /// Returns `None` for standard input.
-    fn file_name(&self) -> Option<String> {
-        if is_stdio(&self.path) {
-            return None;
+impl Source<'_> {
+    /// Returns true if `record` is that of a copy of this image, whatever has happened to its metadata since.
+    fn is_original_of(&self, record: &Record) -> bool {
+        if record.cover_sha256 == self.sha256 {
+            return true;
         }
-        let name = self.path.file_name()?;
-        Some(name.to_string_lossy().into_owned())
-    }
-}
-
-impl Source {
-    /// Returns true if `record` is that of a copy of this image for `recipient`.
-    fn has_copy(&self, record: &Record, recipient: &Recipient) -> bool {
-        let recorded = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
-        record.cover_sha256 == self.sha256 && recorded == Some(recipient)
-    }
-}
-
-fn is_rejection(error: &RetryError) -> bool {
-    match error.last {
-        ClientError::Rejected { status: 400..500, .. } => true,
-        // A larger node may have made the record.
-        ClientError::NodeTooSmall { .. } => !error.outcome_unknown,
-        _ => false,
-    }
-}
-
-fn is_conflict(error: &RetryError) -> bool {
-    matches!(error.last, ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. })
-}
-
-/// Returns the media types that the node may choose for a copy of `image`.
-fn possible_media_types(image: &[u8], format: CopyFormat) -> &'static [&'static str] {
-    match format {
-        CopyFormat::Jpeg => &["image/jpeg"],
-        CopyFormat::Png => &["image/png"],
-        CopyFormat::WebP => &["image/webp"],
-        CopyFormat::Auto => match ImageFile::open(image) {
-            Ok(file) if !file.is_lossy() => &["image/png"],
-            Ok(file) if file.format() == FileFormat::WebP => &["image/webp"],
-            Ok(file) if file.format() == FileFormat::Jpeg => &["image/jpeg"],
-            Ok(_) => &["image/jpeg", "image/webp"],
-            // The node will explain the error.
-            Err(_) => &[],
-        },
+        let compute = || ImageFile::open(&self.bytes).and_then(ImageFile::pixel_digest).ok();
+        let pixel_digest = *self.pixel_digest.get_or_init(compute);
+        pixel_digest.is_some() && pixel_digest == record.pixel_digest()
     }
 }
 
 /// Returns the recipients from `--for` and `--for-file`, and prints the warnings about them.
-fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<ListedRecipient>> {
+fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
     let file = args.for_file.as_deref();
     let text = file.map(|file| read(file, FILES_BYTES_MAX)).transpose()?.unwrap_or_default();
     let context = || file.map_or_else(|| "--for".to_owned(), Path::escaped);
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
     list.warnings.iter().for_each(|warning| output::error(warning));
     Ok(list.recipients)
-}
-
-fn file_digest(path: &Path) -> anyhow::Result<Digest> {
-    Ok(Digest::sha256(&read(path, DECODE_BYTES_MAX)?))
 }

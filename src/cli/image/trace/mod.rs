@@ -14,8 +14,7 @@ use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 
 use self::originals::Originals;
-use super::batch::{Batch, Processed};
-use super::dispatch::Worker;
+use super::batch::{Batch, Job, Messages, Processed};
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _};
@@ -72,30 +71,32 @@ pub struct TraceArgs {
 /// Traces each image. A failure does not stop the rest.
 ///
 /// # Errors
-/// A pattern matches nothing, an original is unknown, or the report would overwrite a file.
+/// An original is unknown, or the report would overwrite a file.
 pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let mut batch = Batch::new(&args.files, args.recursive, args.json)?;
-    if args.report.is_some() && batch.paths().count() != 1 {
+    let images = batch.take_images();
+    if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
     let client = args.servers.watermark_client()?;
-    let server_count = client.servers().len();
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
-    let open = |path| open_report(path, batch.paths().chain(originals.paths()), args.force);
+    let inputs = images.iter().map(|image| image.path.as_path()).chain(originals.paths());
+    let open = |path| open_report(path, inputs, args.force);
     let report = args.report.as_deref().map(open).transpose()?;
     let has_left_out_originals = AtomicBool::new(false);
-    let trace = |path: PathBuf, worker: &Worker| {
-        let file = files::read_image(&path, FILES_BYTES_MAX)?;
+    let trace = |path: &Path, (), messages: &mut Messages| {
+        let session = client.session();
+        let file = files::read_image(path, FILES_BYTES_MAX)?;
         for unused in originals.too_large(file.len() as u64) {
-            worker.warn(unused, "not used, because it does not fit into a request with the image");
+            messages
+                .warn(unused, "not used, because it does not fit into a request with the image");
         }
-        let response = originals.trace(&file, |originals| {
-            Ok(worker.send(|first| client.trace(first, &file, originals, consistency))?)
-        })?;
+        let response = originals
+            .trace(&file, |originals| Ok(session.trace(&file, originals, consistency)?.value))?;
         let summary = summary(&response, !args.originals.is_empty());
-        worker.print(if args.json {
-            output::json_line(Some(&path), None, &response)?
+        messages.print(if args.json {
+            output::json_line(Some(path), None, &response)?
         } else {
             let mut lines = summary.lines();
             lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
@@ -106,13 +107,13 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             if *warning == only_ranked() {
                 has_left_out_originals.store(true, Ordering::Relaxed);
             } else {
-                worker.warn(&path, &advice::warning_text(warning));
+                messages.warn(path, &advice::warning_text(warning));
             }
         }
         if let Some(target) = &report {
             let located = originals.read_located(&response)?;
             let page = Report {
-                name: &files::base_name(&path),
+                name: &files::base_name(path),
                 file: &file,
                 originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
                 response: &response,
@@ -122,15 +123,12 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             };
             target.write(page.html().as_bytes())?;
             let written = format!("report written to {}", target.describe());
-            if args.json {
-                worker.defer(move || output::progress(&written))
-            } else {
-                worker.print(written + "\n")
-            }
+            if args.json { messages.progress(written) } else { messages.print(written + "\n") }
         }
         Ok(Processed::Done(response.is_traced()))
     };
-    let results = batch.run(server_count, |image| image.path.clone(), trace);
+    let jobs = images.into_iter().map(|image| Job { path: image.path, input: () }).collect();
+    let results = batch.run(&client, jobs, trace);
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
     if has_left_out_originals.into_inner() {

@@ -67,13 +67,12 @@ impl Originals {
     ) -> Result<Self> {
         let mut known = Vec::new();
         let mut skipped = 0;
-        let paths = args.to_vec();
-        let is_batch = paths.len() > 1;
-        let has_directory = paths.iter().any(|path| path.is_dir());
-        for path in output::with_progress(LOOKING_UP, paths.into_iter()) {
+        let is_batch = args.len() > 1;
+        let has_directory = args.iter().any(|path| path.is_dir());
+        for path in output::with_progress(LOOKING_UP, args.iter()) {
             if path.is_dir() {
                 for file in
-                    output::with_progress(LOOKING_UP, files_in(&path, recursive)?.into_iter())
+                    output::with_progress(LOOKING_UP, files_in(path, recursive)?.into_iter())
                 {
                     match look_up(&file, client, consistency) {
                         Ok(FileRole::Original(original)) => known.push(*original),
@@ -85,7 +84,7 @@ impl Originals {
                 continue;
             }
             let name = path.escaped();
-            let role = match look_up(&path, client, consistency) {
+            let role = match look_up(path, client, consistency) {
                 Err(error) if is_batch && cannot_be_marked(&error) => {
                     output::error(&format!("--original: skipped {error:#}"));
                     continue;
@@ -249,7 +248,7 @@ fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<Fil
         let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
         let mut after = None;
         loop {
-            let page = client.records(0, &filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
+            let page = client.records(&filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
             for copy in page.records.iter().map(|view| &view.record).filter(|it| it.mark.is_some())
             {
                 if copy.cover_sha256 == sha256 || copy.pixel_digest() == Some(pixel_digest) {

@@ -13,7 +13,7 @@ use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::{IterationReport, Quantiles, TimingStats};
 use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
-    artifacts,
+    evidence,
 };
 use stegcluster_ops::health::address;
 use stegcluster_ops::measurement::TIMES;
@@ -155,7 +155,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
     if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished | Verdict::TargetMissed) {
-        match artifacts::save(&args.evidence, &outcome, &mut target) {
+        match evidence::save(&args.evidence, &outcome, &mut target) {
             Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
             Err(error) => {
                 output::error(&format!("the evidence could not be saved: {error}"));

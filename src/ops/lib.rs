@@ -2,12 +2,12 @@
 //! tests, fault drills and charts. This crate prints nothing, and parses no flags.
 
 pub mod advice;
-pub mod bench;
 pub mod client;
 pub mod discovery;
 pub mod doctor;
 pub mod drill;
 pub mod fleet;
 pub mod health;
+pub mod load;
 pub mod measurement;
 pub mod quorum;

@@ -17,7 +17,7 @@ use stegcluster_ops::client::{Interrupt, Servers, StopSignal};
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{
-    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, artifacts,
+    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, evidence,
 };
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_platform::clock::{self, Instant};
@@ -284,7 +284,7 @@ fn detects_lost_records_and_saves_evidence() {
     assert!(summary.examples[0].contains("was acknowledged and is not on"), "{summary:#?}");
 
     let parent = tempfile::tempdir().unwrap();
-    let dir = artifacts::save(parent.path(), &outcome, &mut target).unwrap();
+    let dir = evidence::save(parent.path(), &outcome, &mut target).unwrap();
     let read = |file: &str| std::fs::read_to_string(dir.join(file)).unwrap();
     assert_eq!(read("history.jsonl").lines().count(), outcome.operations.len());
     assert!(read("ledger-2.jsonl").lines().count() < read("ledger-1.jsonl").lines().count());
@@ -295,7 +295,7 @@ fn detects_lost_records_and_saves_evidence() {
     let fleet = Fleet::new(FleetConfig::new(1), &StopSignal::new()).unwrap();
     let nodes = fleet.dir().to_owned();
     let mut target = DrillTarget::Local(Box::new(fleet));
-    artifacts::save(&dir.join("report.json"), &outcome, &mut target).unwrap_err();
+    evidence::save(&dir.join("report.json"), &outcome, &mut target).unwrap_err();
     drop(target);
     std::fs::remove_dir_all(nodes).unwrap();
 }

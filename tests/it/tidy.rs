@@ -44,7 +44,7 @@ const LAYERS: &[(&str, Layers)] = &[
         &[
             &["advice"],
             &["client", "measurement"],
-            &["fleet", "health", "bench", "quorum"],
+            &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],
             &["doctor"],
         ],

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_ops::bench::Corpus;
+use stegcluster_ops::load::Corpus;
 
 use super::BenchArgs;
 use crate::image::passphrase;

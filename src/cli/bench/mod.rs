@@ -11,12 +11,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits::QUEUE_TIMEOUT;
-use stegcluster_ops::bench::meter::LoadStats;
-use stegcluster_ops::bench::{
-    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, generator,
-};
 use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal, TestRun};
 use stegcluster_ops::drill::DrillTarget;
+use stegcluster_ops::load::meter::LoadStats;
+use stegcluster_ops::load::{
+    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, generator,
+};
 use stegcluster_types::Method;
 
 use crate::exit;

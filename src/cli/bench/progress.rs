@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use stegcluster_api::failover::format_ms;
-use stegcluster_ops::bench::LoadMeter;
-use stegcluster_ops::bench::meter::LiveStats;
 use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::load::LoadMeter;
+use stegcluster_ops::load::meter::LiveStats;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -39,7 +39,7 @@ fn message(live: &LiveStats, total: Option<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_ops::bench::timeline::TimeBucket;
+    use stegcluster_ops::load::series::TimeBucket;
 
     use super::*;
 

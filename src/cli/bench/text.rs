@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
-use stegcluster_ops::bench::BenchReport;
-use stegcluster_ops::bench::histogram::Percentiles;
-use stegcluster_ops::bench::meter::RequestCounts;
-use stegcluster_ops::bench::report::GroupReport;
+use stegcluster_ops::load::BenchReport;
+use stegcluster_ops::load::histogram::Percentiles;
+use stegcluster_ops::load::meter::RequestCounts;
+use stegcluster_ops::load::report::GroupReport;
 
 use crate::shared::output::table;
 

@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use serde::Serialize;
 use stegcluster_api::failover::Cause;
 
-use crate::bench::seeded_rng;
+use crate::load::seeded_rng;
 
 /// A value of `--faults`. `docs/OPERATE.md` lists the guarantees under each fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, Serialize)]

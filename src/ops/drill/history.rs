@@ -10,7 +10,7 @@ use stegcluster_api::ledger_check::AckedWrite;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::Digest;
 
-use crate::bench::timeline::{TimeBucket, TimeSeries};
+use crate::load::series::{TimeBucket, TimeSeries};
 
 /// Number of recent ids that readers pick from. Small, so that new records are read often.
 const RECENT_MAX: usize = 24;

@@ -22,11 +22,11 @@ use super::probe::Acks;
 use super::target::{DrillTarget, FaultTarget, STATUS_TIMEOUT, started_after};
 use super::timeline::IterationReport;
 use super::{DrillError, ProgressHooks, Result};
-use crate::bench::seeded_rng;
 use crate::client::histories::HistoryCollector;
 use crate::client::{Client, Interrupt, Server, StopSignal};
 use crate::fleet::{is_stable, poll_until};
 use crate::health::most_current;
+use crate::load::seeded_rng;
 use crate::measurement::Measurement;
 
 /// How long the load runs before each fault. Together with [`COOL_DOWN`], this exceeds the minimum

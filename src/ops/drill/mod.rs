@@ -3,7 +3,7 @@
 //!
 //! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the checkers.
 
-pub mod artifacts;
+pub mod evidence;
 mod failover;
 mod faults;
 pub mod history;

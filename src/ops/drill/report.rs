@@ -8,7 +8,7 @@ use super::history::WriteCounts;
 use super::plan::DrillPlan;
 use super::target::DrillTarget;
 use super::timeline::{IterationReport, TimingStats, times};
-use crate::bench::timeline::TimeBucket;
+use crate::load::series::TimeBucket;
 
 /// Timing statistics for one kind of fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]

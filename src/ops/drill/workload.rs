@@ -11,8 +11,8 @@ use stegcluster_types::Digest;
 
 use super::history::{ClientRole, History, Invocation, OpKind, OpResult};
 use super::plan::DrillPlan;
-use crate::bench::seeded_rng;
 use crate::client::{Client, ClientError, EmbedRequest, Response, RetryResult, Server, StopSignal};
+use crate::load::seeded_rng;
 
 const SECRET_BYTES: usize = 1024;
 const READ_INTERVAL: Duration = Duration::from_millis(25);

@@ -6,10 +6,10 @@ use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
-use stegcluster_ops::bench::BenchReport;
-use stegcluster_ops::bench::meter::SLICE;
-use stegcluster_ops::bench::report::{GroupReport, NodeLossReport};
-use stegcluster_ops::bench::timeline::TimeBucket;
+use stegcluster_ops::load::BenchReport;
+use stegcluster_ops::load::meter::SLICE;
+use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
+use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::frame::facts;
 
 use super::chart::{Chart, Event, EventKind};
@@ -186,7 +186,7 @@ fn breakdown(subject: &str, groups: &BTreeMap<String, GroupReport>) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_ops::bench::report::LeaderChangeReport;
+    use stegcluster_ops::load::report::LeaderChangeReport;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Plots the requests of a run over time, with its faults and its new leaders. Begin with [`Chart`].
 
-use stegcluster_ops::bench::timeline::TimeBucket;
+use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::plot::{
     Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours,
 };

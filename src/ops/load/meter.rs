@@ -10,7 +10,7 @@ use stegcluster_platform::clock::{self, Instant};
 use super::histogram::LatencyHistogram;
 use super::mix::LoadMode;
 use super::request::RequestSample;
-use super::timeline::{TimeBucket, TimeSeries};
+use super::series::{TimeBucket, TimeSeries};
 
 /// How many distinct failures are listed. The rest are only counted.
 const FAILURE_KINDS_MAX: usize = 8;
@@ -239,7 +239,7 @@ impl LoadStats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::request::RequestFailure;
+    use crate::load::request::RequestFailure;
 
     fn sample(
         meter: &LoadMeter,

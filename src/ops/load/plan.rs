@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn corpus_takes_precedence_over_random_data() {
-        let mut rng = crate::bench::seeded_rng(1, 0);
+        let mut rng = crate::load::seeded_rng(1, 0);
         let empty = Corpus::default();
         let secret = empty.secret(&mut rng, 9);
         assert_eq!(secret.len(), 9);

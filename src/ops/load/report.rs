@@ -9,7 +9,7 @@ use super::histogram::Percentiles;
 use super::meter::{GroupStats, LoadStats, RequestCounts};
 use super::monitor::{LeaderChange, LeaderMonitor};
 use super::plan::LoadPlan;
-use super::timeline::TimeBucket;
+use super::series::TimeBucket;
 use crate::client::Client;
 use crate::measurement::Measurement;
 

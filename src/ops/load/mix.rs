@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn modes_are_sampled_by_weight() {
         let mix: RequestMix = "embed=70,extract=20,commit=10".parse().unwrap();
-        let mut rng = crate::bench::seeded_rng(3, 0);
+        let mut rng = crate::load::seeded_rng(3, 0);
         let drawn: Vec<LoadMode> = (0..10_000).map(|_| mix.pick(&mut rng)).collect();
         for (mode, expected) in
             [(LoadMode::Embed, 7000), (LoadMode::Extract, 2000), (LoadMode::Commit, 1000)]

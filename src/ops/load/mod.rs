@@ -10,7 +10,7 @@ pub mod monitor;
 mod plan;
 pub mod report;
 mod request;
-pub mod timeline;
+pub mod series;
 
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;

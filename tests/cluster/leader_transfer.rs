@@ -137,6 +137,40 @@ fn stopping_leader_fails_no_request_that_any_node_accepted() {
     cluster.assert_replicated(&acknowledged);
 }
 
+#[test]
+fn rolling_restart_fails_no_request_of_another_node() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let mut acknowledged = BTreeSet::new();
+    for index in 0..3 {
+        acknowledged.extend(under_write_load(&cluster, &[(index + 1) % 3], |cluster| {
+            cluster.nodes[index].terminate();
+            cluster.wait("the node has stopped", |it| it.own_status(index).is_none().then_some(()));
+        }));
+        assert_eq!(cluster.wait_exit(index), Some(0), "unclean shutdown");
+        cluster.start(index);
+        cluster.wait_healthy();
+    }
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
+fn leader_with_a_slow_disk_steps_down_without_a_failed_request() {
+    let cluster = Cluster::formed(3, &[]);
+    let old = cluster.wait_healthy();
+    let term = cluster.term(old);
+    let follower = (old + 1) % 3;
+    let acknowledged = under_write_load(&cluster, &[follower], |cluster| {
+        cluster.nodes[old].client.fail(r#"{"action":"disk-slow"}"#);
+        cluster.wait("a new leader", |it| {
+            it.own_status(follower).filter(|own| own.term > term)?.leader
+        });
+        cluster.nodes[old].client.restore();
+    });
+    cluster.wait_for_log(old, "transferring leadership");
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
+}
+
 /// Commits until a request fails. Returns the number of acknowledged commits, and the error.
 fn commit_until_error(client: &Client, writer: usize) -> (usize, String) {
     for number in 0.. {

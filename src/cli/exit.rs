@@ -200,7 +200,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
                 FAILED,
                 "a lost, duplicated, changed or stale record, or split brain; or the drill could not run",
             ),
-            (NEGATIVE, "nothing was lost, but a target was missed, or the cluster did not recover"),
+            (NEGATIVE, "nothing was lost, but the cluster did not recover"),
         ],
         "members" => &[(FAILED, "rejected or timed out")],
         "recover" => &[

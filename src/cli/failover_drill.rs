@@ -1,7 +1,7 @@
 //! `stegcluster failover-drill`: injects faults under load, and verifies that no record is lost.
 
 use std::io::IsTerminal as _;
-use std::path::PathBuf;
+use std::path::Path;
 
 use anyhow::ensure;
 use stegcluster_api::cluster::NodeStatus;
@@ -11,17 +11,15 @@ use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::{IterationReport, Quantiles, TimingStats};
-use stegcluster_ops::drill::{
-    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
-    evidence,
-};
+use stegcluster_ops::drill::{self, DrillPlan, DrillReport, FaultKind, ProgressHooks, evidence};
+use stegcluster_ops::fleet::Fleet;
 use stegcluster_ops::health::address;
 use stegcluster_ops::measurement::TIMES;
 
 use crate::exit;
 use crate::shared::files::EscapedPath as _;
 use crate::shared::report::{self, ReportArgs};
-use crate::shared::servers::{TargetArgs, in_test_run};
+use crate::shared::servers::{Target, TargetArgs, in_test_run};
 use crate::shared::{interrupt, output, term};
 
 /// The smallest cluster that survives the loss of a node.
@@ -42,21 +40,18 @@ const RESULTS: &str = "Result options";
 /// Crashed nodes restart even without --supervise. The
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
-/// The drill injects every fault in --faults once, shuffled by the seed, before it repeats one. At
-/// the end, it reads its test records from every node, checks the operation history, and deletes the
-/// records. Ctrl-C stops the drill early, with a report.
+/// The drill injects the faults in --faults in turn. Between them, it transfers leadership until
+/// every voter has been the leader during one. At the end, it reads its test records from every node,
+/// checks the operation history, and deletes the records. Ctrl-C stops the drill early, with a report.
+/// A drill that fails saves its evidence in the current directory.
 ///
-/// Leader faults: crash (SIGKILL), term (SIGTERM: transfers leadership and exits), freeze
-/// (SIGSTOP), isolate (drops peer traffic), isolate-oneway (drops it in one random direction),
-/// disk-slow (each write takes 800 ms), disk-full (writes fail for lack of space), transfer
-/// (leadership transfer). Other faults: rolling-restart (SIGTERM to each node in turn),
-/// kill-both-followers (the leader must then embed in solo mode, and acknowledge no record) and wipe
-/// (deletes a follower's data directory). The last two need local nodes.
+/// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
+/// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).
 ///
 /// Each fault has three times. ELECTED runs from the fault until another node has won the election.
 /// PAUSE is the longest time without a successful write; to measure it, the drill sends a small write
 /// up to every 4 ms. CAUGHT UP runs from the fault until the failed node is
-/// back, and has every entry. A fault has no times if the response to its request was lost.
+/// back, and has every entry.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
@@ -64,10 +59,8 @@ const RESULTS: &str = "Result options";
 #[command(after_long_help = "Examples:
   stegcluster failover-drill --iterations 5
   stegcluster failover-drill --local 5 --faults all --report drill.html
-  stegcluster failover-drill --slo 'pause_ms.p99<250,failed<0.1%'
-  stegcluster failover-drill --clients 0 --iterations 100 --faults crash,freeze
-  stegcluster failover-drill --servers 10.0.0.1:8081 \\
-      --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
+  stegcluster failover-drill --json | jq -e '.summary.lost == 0 and .summary.pause_ms.p99 < 250'
+  stegcluster failover-drill --clients 0 --iterations 100 --faults crash,freeze")]
 pub struct FailoverDrillArgs {
     #[command(flatten)]
     target: TargetArgs,
@@ -84,36 +77,17 @@ pub struct FailoverDrillArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     iterations: Option<u32>,
     // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.
-    /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate,
-    /// isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe
+    /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate, transfer
     #[arg(long, value_name = "LIST", default_value = "crash", value_parser = drill::parse_faults)]
     faults: std::vec::Vec<FaultKind>,
     /// Number of clients that embed during the drill; 0 for an idle cluster
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(..=1000))]
     clients: u32,
-    /// Seed for the secrets, the pauses and the order of faults
-    #[arg(long, value_name = "SEED", default_value_t = 0)]
-    #[arg(help_heading = FAULTS, hide_short_help = true)]
-    seed: u64,
-    /// Let the process exit on crash and term, and restart it with this shell command.
-    /// STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node
-    #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
-    #[arg(help_heading = FAULTS, hide_short_help = true)]
-    restart_cmd: Option<String>,
-    /// Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
-    /// LIMIT, such as pause_ms.p99<250,failed<0.1%
-    #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
-    #[arg(help_heading = RESULTS, hide_short_help = true)]
-    slo: Option<std::vec::Vec<Slo>>,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     report: ReportArgs,
-    /// Where to save the history, ledgers and logs if the drill fails
-    #[arg(long, value_name = "DIR", default_value = ".")]
-    #[arg(help_heading = RESULTS, hide_short_help = true)]
-    evidence: PathBuf,
 }
 
 /// Runs the drill and reports the result.
@@ -128,7 +102,10 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
             output::print(text)
         }
     };
-    let plan = args.plan();
+    let plan = DrillPlan { local: target.fleet.is_some(), ..args.plan() };
+    if plan.iterations > 1 {
+        print("Between faults, the drill transfers leadership until every voter has led.\n");
+    }
     let table = FaultTable::new(&plan, name_width);
     let on_iteration = |number: u32, report: &IterationReport| {
         print(&table.row(number, report, args.verbose));
@@ -139,8 +116,8 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let hooks = ProgressHooks { progress: &progress, iteration: &on_iteration };
-    let run = |target: &mut _| drill::run(target, &plan, &interrupt, &hooks);
-    let outcome = match in_test_run(&plan.test_run, &mut target, run) {
+    let run = || drill::run(&target.servers, &plan, &interrupt, &hooks);
+    let outcome = match in_test_run(&plan.test_run, &target, run) {
         Ok(outcome) => outcome,
         Err(error) => {
             keep_nodes(&mut target);
@@ -151,11 +128,14 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     print(&render(report, args.verbose));
     let mut code = match report.verdict() {
         Verdict::Unsafe => exit::FAILED,
-        Verdict::Unfinished | Verdict::TargetMissed => exit::NEGATIVE,
+        Verdict::Unfinished => exit::NEGATIVE,
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
-    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished | Verdict::TargetMissed) {
-        match evidence::save(&args.evidence, &outcome, &mut target) {
+    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished) {
+        if let Some(Err(error)) = target.fleet.as_mut().map(Fleet::check_alive) {
+            output::error(&error.to_string());
+        }
+        match evidence::save(Path::new("."), &outcome, target.fleet.as_mut()) {
             Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
             Err(error) => {
                 output::error(&format!("the evidence could not be saved: {error}"));
@@ -171,8 +151,8 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
 }
 
 /// Preserves the temporary directory of local nodes, and prints its path.
-fn keep_nodes(target: &mut DrillTarget) {
-    if let DrillTarget::Local(fleet) = target {
+fn keep_nodes(target: &mut Target) {
+    if let Some(fleet) = &mut target.fleet {
         fleet.keep_dir();
         let dir = fleet.dir().escaped();
         output::eprint(&format!("the nodes' logs and data are in {dir}"));
@@ -180,7 +160,7 @@ fn keep_nodes(target: &mut DrillTarget) {
 }
 
 struct DrillSetup {
-    target: DrillTarget,
+    target: Target,
     interrupt: Interrupt,
     /// The length of the longest node name.
     name_width: usize,
@@ -214,8 +194,7 @@ impl FailoverDrillArgs {
         let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
         let ready = cluster.ready_for_faults(output::show_slow_request)?;
         let servers = ready.fault_targets(self.allow_outage || keeps_all_nodes)?;
-        let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
-        target.check_supported(&self.faults)?;
+        let target = Target { servers, fleet: None };
         // Ask before taking over Ctrl-C, so that it aborts the prompt.
         let faults = self.plan().iterations;
         // Every node comes back, so a script needs no --yes.
@@ -233,9 +212,7 @@ impl FailoverDrillArgs {
         ensure!(nodes >= NODES_MIN, "a drill needs at least {NODES_MIN} nodes; use --local 3");
         self.print_target(&format!("{nodes} temporary nodes on this host ({reason})"));
         let interrupt = interrupt::take_over();
-        // The nodes must survive the first Ctrl-C, because the drill still has to read their
-        // ledgers.
-        let target = self.target.start_local(nodes, &interrupt.forced)?;
+        let target = self.target.start_local(nodes, &interrupt)?;
         Ok(DrillSetup { target, interrupt, name_width: format!("n{nodes}").len() })
     }
 
@@ -245,9 +222,6 @@ impl FailoverDrillArgs {
             iterations: self.iterations.unwrap_or(ITERATIONS_DEFAULT.max(faults.len() as u32)),
             faults,
             clients: self.clients as usize,
-            seed: self.seed,
-            slo: self.slo.clone().unwrap_or_default(),
-            downtime: if self.restart_cmd.is_some() { None } else { DrillPlan::default().downtime },
             ..DrillPlan::default()
         }
     }
@@ -293,7 +267,7 @@ impl FaultTable {
             &format_ms(times.elected_ms),
             &format_ms(times.pause_ms),
             &format_ms(times.caught_up_ms),
-            &(report.failed + report.unknown).to_string(),
+            &report.failed.to_string(),
         ]);
         if verbose {
             text.extend(
@@ -308,13 +282,13 @@ impl FaultTable {
 fn render(report: &DrillReport, verbose: bool) -> String {
     let summary = &report.summary;
     let mut text = if verbose { details(report) } else { String::new() } + "\n";
-    for problem in summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished) {
+    for problem in summary.examples.iter().chain(&summary.unfinished) {
         text += &format!("! {problem}\n");
     }
     let verdict = match report.verdict() {
         Verdict::Passed => "PASS",
         Verdict::Interrupted => "INTERRUPTED",
-        Verdict::TargetMissed | Verdict::Unfinished | Verdict::Unsafe => "FAIL",
+        Verdict::Unfinished | Verdict::Unsafe => "FAIL",
     };
     let done = report.iterations.len();
     let planned = report.config.plan.iterations;
@@ -327,7 +301,7 @@ fn render(report: &DrillReport, verbose: bool) -> String {
             summary.duplicated
         ),
     };
-    let failed = summary.counts.failed + summary.counts.unknown;
+    let failed = summary.counts.failed;
     if report.config.plan.clients > 0 {
         text += &format!("{failed} of {} requests failed\n", failed + summary.counts.ok);
     }
@@ -367,12 +341,8 @@ fn details(report: &DrillReport) -> String {
     let mut text = "\n".to_owned() + &output::table(&header, &rows);
     text += "times as median/longest\n\n";
     text += &format!(
-        "load: ok {}, failed {}, unknown {}, retried {}; seed {}\n",
-        summary.counts.ok,
-        summary.counts.failed,
-        summary.counts.unknown,
-        summary.counts.retried,
-        report.seed
+        "load: ok {}, failed {}, unknown {}, retried {}\n",
+        summary.counts.ok, summary.counts.failed, summary.counts.unknown, summary.counts.retried
     );
     text += &format!(
         "history: {} operations with {} reads, {} records not linearizable\n",

@@ -13,12 +13,12 @@ use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
-use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome, Recovery};
+use stegcluster_ops::drill::{self, DrillPlan, FaultKind, IterationOutcome, Recovery};
 use stegcluster_ops::measurement::Measurement;
 use stegcluster_platform::executable::shell_word;
 
 use crate::exit;
-use crate::shared::servers::{ServersArgs, connect, in_test_run};
+use crate::shared::servers::{ServersArgs, Target, connect, in_test_run};
 use crate::shared::{duration, interrupt, output};
 
 const PROGRAM: &str = "stegcluster";
@@ -126,10 +126,10 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     };
     // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
     let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
-    let mut target = DrillTarget::Remote(servers, None);
+    let target = Target { servers, fleet: None };
     let IterationOutcome { report: failover, recovery } =
-        in_test_run(&plan.test_run, &mut target, |target| {
-            drill::fail_over(target, &plan, &interrupt, status)
+        in_test_run(&plan.test_run, &target, || {
+            drill::fail_over(&target.servers, &plan, &interrupt, status)
         })?;
 
     if !args.json {
@@ -227,7 +227,7 @@ fn summary(report: &FailoverReport) -> String {
         named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {}", format_ms(ms?))));
     text += &match report.measurement.0 {
         Some(_) => format!("{}\n", known.format(", ")),
-        None => format!("no times, because {old_leader} did not say when it would fail\n"),
+        None => "no times, because no node remembers how the failover began\n".to_owned(),
     };
     if let Some(command) = &report.start_command {
         text += &format!("{}\n", start_advice(old_leader, command));

@@ -3,8 +3,7 @@
 use serde::{Serialize, Serializer};
 use stegcluster_api::failover::{Arrow, Lane, Step, Timeline, Times};
 
-/// The timeline of a fault. There is none if the time of the fault is unknown, for example because the
-/// response to its request was lost.
+/// The timeline of a fault. There is none if the nodes' histories lack its election.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Measurement(pub Option<Timeline>);
 
@@ -40,7 +39,7 @@ impl Serialize for Measurement {
     }
 }
 
-/// The name of a time in JSON and in an SLO, and how to read it.
+/// The name of a time in JSON, and how to read it.
 type NamedTime = (&'static str, fn(Times) -> Option<f64>);
 
 /// The three times of a failover.

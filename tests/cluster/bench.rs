@@ -60,30 +60,23 @@ fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
 }
 
 #[test]
-fn a_mix_is_verified_and_its_files_agree_with_the_report() {
+fn round_trips_of_given_files_agree_with_the_report() {
     let cluster = Cluster::formed(1, &[]);
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     let cover = path("cover.png");
     std::fs::write(&cover, include_bytes!("../../assets/astronaut.png")).unwrap();
-    let secrets = path("secrets");
-    std::fs::create_dir(&secrets).unwrap();
-    std::fs::write(secrets.join("a.txt"), "one").unwrap();
-    std::fs::write(secrets.join("b.bin"), [7; 3000]).unwrap();
+    let secret = path("secret.bin");
+    std::fs::write(&secret, [7; 3000]).unwrap();
     let args = format!(
-        "--mode embed=50,extract=30,roundtrip=10,commit=10 --clients 4 --reqs 15 --verify \
-         --secret {} --cover {} --json --report {}",
-        secrets.display(),
+        "--mode roundtrip --clients 4 --reqs 15 --secret {} --cover {} --json --report {}",
+        secret.display(),
         cover.display(),
         path("run.html").display(),
     );
     let (report, _) = wait_for_report(bench(&cluster, &args), 0);
-    assert_eq!((report["ok"].as_u64(), report["verified"].as_u64()), (Some(60), Some(60)));
-    let modes = report["by_mode"].as_object().unwrap();
-    let ok_count = |mode: &Value| mode["ok"].as_u64().unwrap_or_default();
-    assert_eq!(modes.values().map(ok_count).sum::<u64>(), 60, "{report:#}");
+    assert_eq!((report["ok"].as_u64(), report["secret_bytes"].as_u64()), (Some(60), Some(3000)));
     assert_eq!(report["per_node"]["n1"]["ok"], 60, "{report:#}");
-    assert_eq!((report["covers"].as_u64(), report["secrets"].as_u64()), (Some(1), Some(2)));
 
     let seconds = report["timeline"].as_array().unwrap();
     assert_eq!(seconds.iter().filter_map(|second| second["ok"].as_u64()).sum::<u64>(), 60);

@@ -6,21 +6,7 @@ use serde_json::Value;
 
 use crate::support::{command, serial_lock};
 
-const FAULTS: [&str; 11] = [
-    "crash",
-    "disk-full",
-    "disk-slow",
-    "freeze",
-    "isolate",
-    "isolate-oneway",
-    "kill-both-followers",
-    "rolling-restart",
-    "term",
-    "transfer",
-    "wipe",
-];
-/// Faults whose reports may lack election timings: they keep the leader, or hit every node in turn.
-const NO_ELECTION: [&str; 3] = ["kill-both-followers", "rolling-restart", "wipe"];
+const FAULTS: [&str; 5] = ["crash", "term", "freeze", "isolate", "transfer"];
 
 #[test]
 fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
@@ -34,17 +20,13 @@ fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
     assert_eq!(output.status.code(), Some(0), "{report:#}\n{stderr}");
 
     let iterations = report["iterations"].as_array().unwrap();
-    let mut faults: Vec<&str> = iterations.iter().filter_map(|i| i["fault"].as_str()).collect();
-    faults.sort_unstable();
+    let faults: Vec<&str> = iterations.iter().filter_map(|i| i["fault"].as_str()).collect();
     assert_eq!(faults, FAULTS, "{report:#}");
     for iteration in iterations {
         for time in ["pause_ms", "caught_up_ms"] {
             assert!(iteration[time].is_f64(), "{time}: {iteration:#}");
         }
         assert!(iteration["timeline"].as_array().is_some_and(|events| events.len() > 2));
-        if NO_ELECTION.iter().any(|fault| iteration["fault"] == *fault) {
-            continue;
-        }
         assert_ne!(iteration["old_leader"], iteration["new_leader"], "{iteration:#}");
         assert!(iteration["elected_ms"].is_f64(), "{iteration:#}");
         let has_vote = |arrows: &Vec<Value>| arrows.iter().any(|arrow| arrow["kind"] == "vote");

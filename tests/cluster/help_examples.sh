@@ -9,9 +9,9 @@ TEMPLATE=$PWD/template
 # Moves the examples' machines to ports of this one, and makes the long runs short.
 localised() {
   sed -E 's/10\.0\.0\.([1-4])(:8081|,|$)/127.0.0.1:808\1\2/g; s/(:808[1-4]):8081/\1/g; s/n1\.example\.com/127.0.0.1/
-    s| /var/lib/stegcluster/| data/|; s/ssh \$STEGCLUSTER_HOST/echo/
+    s| /var/lib/stegcluster/| data/|
     s/--(iterations|reqs|rounds) [0-9]+/--\1 1/; s/--faults all/--faults transfer/
-    s/--rate 500 --duration 60s --warm-up 5s/--rate 20 --duration 300ms --warm-up 100ms/
+    s/--rate 500 --duration 60s/--rate 20 --duration 300ms/
     s/^stegcluster (failover-drill|records forget)/& --yes/; s/^stegcluster bench --mode/stegcluster bench --clients 2 --reqs 2 --mode/' <<< "$1"
 }
 
@@ -94,8 +94,10 @@ run() {
       stegcluster embed letter.pdf --passphrase-file key.txt --force --out holiday.png
       rm letter.pdf ;;
     *' extract '*) rm -r letter.pdf letters ;;
-    # The verdict and the objectives depend on the images and the machine.
-    *' analyze '* | *--slo*) bash -c "$example" || [ $? = 3 ]; return ;;
+    # The pause depends on the machine.
+    *pause_ms*) example=${example/< 250/> 0} ;;
+    # The verdict depends on the images.
+    *' analyze '*) bash -c "$example" || [ $? = 3 ]; return ;;
     # A debug build in a temporary directory gets warnings.
     # This checks a machine before its node starts, and so finds that node missing.
     *' doctor --id'*) start_members n1 n3; bash -c "$example" | grep 'this machine, as n2'; return ;;

@@ -179,7 +179,7 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
     let refused = on_stranger("mark photo.jpg --for Ida", 1, "--open");
     assert!(refused.contains("is not encrypted"), "{refused}");
     on_stranger("status", 0, "healthy:");
-    on_stranger("bench --clients 2 --reqs 5 --verify", 0, "failed 0 ");
+    on_stranger("bench --clients 2 --reqs 5 --mode roundtrip", 0, "failed 0 ");
     machines.check(
         "n4",
         "curl -s -X POST 10.0.0.1:8081/api/commit",

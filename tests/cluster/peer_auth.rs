@@ -363,7 +363,13 @@ fn a_node_does_not_start_with_the_certificate_of_another() {
 #[test]
 fn tls_cluster_fails_over_under_load() {
     let _lock = serial_lock();
-    let args = "failover-drill --local 3 --tls --iterations 3 --clients 4 --json";
+    let (fleet, _client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    let args = format!(
+        "failover-drill --iterations 3 --clients 4 --json --servers {} --ca {dir}/tls/{} --token-file {dir}/n1/admin.token",
+        fleet.servers().nth(0).url(),
+        issue::CA_CERT,
+        dir = fleet.dir().display(),
+    );
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
     let output = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -20,7 +20,7 @@ const MACHINES: usize = 5;
 
 /// Makes the long examples shorter. `drills` tests each fault.
 const SHORTER: [(&str, &str); 4] = [
-    ("--faults all --iterations 22", "--faults crash --iterations 1"),
+    ("--faults all --iterations 10", "--faults crash --iterations 1"),
     ("--iterations 5", "--iterations 1"),
     ("--reqs 200", "--reqs 5"),
     ("--rate 300 --duration 60s", "--rate 30 --duration 1s"),

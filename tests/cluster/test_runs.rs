@@ -82,7 +82,8 @@ fn commands_delete_their_records_and_no_others() {
     let cluster = Cluster::formed(3, &[]);
     let real = commit_all(&[&cluster.nodes[0].client], "real", 2);
     for line in [
-        "bench --mode=embed=1,extract=1,roundtrip=1,commit=1 --clients=2 --reqs=6 --verify",
+        "bench --mode=extract --clients=2 --reqs=2",
+        "bench --mode=roundtrip --clients=2 --reqs=2",
         "bench --mode=commit --clients=4 --duration=1h",
         "failover-drill --iterations=1 --clients=1",
         "kill-leader",

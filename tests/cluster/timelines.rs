@@ -37,6 +37,45 @@ fn replay_agrees_with_kill_leader() {
 }
 
 #[test]
+fn kill_leader_bench_and_the_dashboard_give_one_time() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let leader = cluster.wait_healthy();
+    let bench = args(&cluster, "bench --mode=commit --rate=20 --duration=10m --json");
+    let bench = command(&bench).stdout(Stdio::piped()).spawn().unwrap();
+    cluster.wait("the load", |it| (it.own_status(leader)?.test_records > 5).then_some(()));
+    // The time of each term's election, as each node shows it in the dashboard.
+    let mut times_ms = Vec::new();
+    let mut add_replays = |cluster: &Cluster| {
+        for node in cluster.running() {
+            let replay = &node.client.get("/cluster/failover").unwrap().ok::<Value>()["failover"];
+            times_ms.push((replay["term"].clone(), replay["timeline"]["elected_ms"].as_f64()));
+        }
+    };
+    let mut reports: Vec<Value> = Vec::new();
+    for signal in ["crash", "term", "freeze --freeze-for=4s"] {
+        let report = stdout(&cluster, &format!("kill-leader --signal={signal} --wait --json"));
+        reports.push(serde_json::from_str(&report).unwrap());
+        cluster.wait_healthy();
+        add_replays(&cluster);
+    }
+    // No node knows of this crash in advance.
+    cluster.kill(cluster.wait_healthy());
+    cluster.wait_healthy();
+    add_replays(&cluster);
+    kill_process(Pid::from_child(&bench), Signal::INT).unwrap();
+    let bench: Value = serde_json::from_slice(&bench.wait_with_output().unwrap().stdout).unwrap();
+
+    times_ms.extend(reports.iter().map(|it| (it["term"].clone(), it["elected_ms"].as_f64())));
+    let changes = bench["leader_changes"].as_array().unwrap();
+    for (term, elected_ms) in times_ms {
+        let change = changes.iter().find(|it| it["term"] == term);
+        let bench_ms = change.and_then(|it| it["elected_ms"].as_f64());
+        let is_same = elected_ms.zip(bench_ms).is_some_and(|(a, b)| (a - b).abs() < 0.001);
+        assert!(is_same, "term {term}: {elected_ms:?}, but {bench_ms:?} in {changes:#?}");
+    }
+}
+
+#[test]
 fn bench_reports_the_failover_of_a_silent_leader_after_its_fault() {
     let cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();

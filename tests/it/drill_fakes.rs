@@ -11,14 +11,13 @@ use parking_lot::Mutex;
 use serde_json::json;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
 use stegcluster_api::codec::RecordView;
+use stegcluster_api::failover::{Fact, MessageKind, NodeHistory, Observation, Side};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
 use stegcluster_ops::client::{Interrupt, Servers, StopSignal};
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
-use stegcluster_ops::drill::{
-    self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, evidence,
-};
+use stegcluster_ops::drill::{self, DrillPlan, DrillReport, FaultKind, ProgressHooks, evidence};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::{Digest, Method};
@@ -48,10 +47,7 @@ enum Bug {
 }
 
 /// Delay between a stop request and the fake node's restart.
-const SHUTDOWN_DELAY: Duration = Duration::from_millis(300);
-
-/// When a fake node claims to act on a fault.
-const ACTS_AFTER: Duration = Duration::from_secs(100);
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
 
 /// Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,13 +56,14 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 struct FakeCluster {
     bug: Bug,
     addresses: Vec<String>,
+    started: Instant,
     state: Mutex<FakeState>,
 }
 
 #[derive(Default)]
 struct FakeState {
     leader: usize,
-    elections: u64,
+    elections: Vec<Instant>,
     stop_requested: [Option<Instant>; NODES],
     records: BTreeMap<RecordId, Record>,
     /// Triggered by the first election.
@@ -83,7 +80,8 @@ impl FakeCluster {
         let addresses: Vec<String> =
             listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
         let servers = addresses.join(",").parse().unwrap();
-        let fake = Arc::new(Self { bug, addresses, state: Mutex::default() });
+        let fake =
+            Arc::new(Self { bug, addresses, started: clock::now(), state: Mutex::default() });
         for (number, listener) in listeners.into_iter().enumerate() {
             let fake = Arc::clone(&fake);
             std::thread::spawn(move || {
@@ -131,6 +129,7 @@ impl FakeCluster {
         }
         match path.split('?').next().unwrap_or_default() {
             "/api/v1/status" => ok(json!(self.status(number, &state))),
+            "/cluster/history" => ok(json!(self.history(number, &state))),
             "/admin/transfer-leader" => {
                 state.elect_next();
                 ok(json!({"node": name(number), "done": "transferred leadership"}))
@@ -143,10 +142,7 @@ impl FakeCluster {
                 if self.bug == Bug::LostResponse {
                     return (503, b"{}".to_vec());
                 }
-                let acts_after_ms = ACTS_AFTER.as_millis() as u64;
-                ok(
-                    json!({"node": name(number), "done": "stopping", "acts_after_ms": acts_after_ms}),
-                )
+                ok(json!({"node": name(number), "done": "stopping"}))
             }
             "/admin/faults/end" => ok(json!({"node": name(number), "done": "restored"})),
             "/api/v1/embed" => {
@@ -154,7 +150,7 @@ impl FakeCluster {
                 state.commit(key, number, Method::Lsb, &image);
                 (200, image)
             }
-            "/api/commit" if self.bug == Bug::NoWrites && state.elections > 0 => {
+            "/api/commit" if self.bug == Bug::NoWrites && !state.elections.is_empty() => {
                 (503, b"{}".to_vec())
             }
             "/api/commit" => ok(json!(state.commit(key, number, Method::None, b""))),
@@ -195,6 +191,34 @@ impl FakeCluster {
         json!({"records": records, "next": null})
     }
 
+    fn term(&self, elections: usize) -> u64 {
+        1 + elections as u64 * if self.bug == Bug::SplitVote { 2 } else { 1 }
+    }
+
+    /// Shows each election as a leadership transfer.
+    fn history(&self, number: usize, state: &FakeState) -> NodeHistory {
+        let leader = |elections: usize| name(elections % NODES).parse().unwrap();
+        let mut observations = Vec::new();
+        for (earlier, at) in state.elections.iter().enumerate() {
+            let at_ms = clock::millis(*at - self.started);
+            let mut add = |term, fact| observations.push(Observation { at_ms, term, fact });
+            if number == (earlier + 1) % NODES {
+                let transfer = Fact::Message {
+                    kind: MessageKind::Transfer,
+                    side: Side::Receiver,
+                    peer: leader(earlier),
+                    is_granted: true,
+                    took_ms: 100.0,
+                };
+                add(self.term(earlier), transfer);
+            }
+            add(self.term(earlier + 1), Fact::Leader(leader(earlier + 1)));
+            add(self.term(earlier + 1), Fact::CaughtUp);
+        }
+        let now_ms = clock::millis(self.started.elapsed());
+        NodeHistory { node: name(number).parse().unwrap(), process: 1, now_ms, observations }
+    }
+
     fn status(&self, number: usize, state: &FakeState) -> ClusterStatus {
         let node = |other: usize| {
             let mut node =
@@ -210,7 +234,7 @@ impl FakeCluster {
         let is_leaderless = self.bug == Bug::Leaderless && number == 2 && state.leader != 0;
         ClusterStatus {
             node: name(number).parse().ok(),
-            term: 1 + state.elections * if self.bug == Bug::SplitVote { 2 } else { 1 },
+            term: self.term(state.elections.len()),
             leader_id: if is_leaderless { None } else { name(state.leader).parse().ok() },
             quorum: true,
             healthy: true,
@@ -223,7 +247,7 @@ impl FakeCluster {
 impl FakeState {
     fn elect_next(&mut self) {
         self.leader = (self.leader + 1) % NODES;
-        self.elections += 1;
+        self.elections.push(clock::now());
         self.elected.trigger();
     }
 
@@ -244,7 +268,7 @@ fn name(number: usize) -> String {
 }
 
 /// Runs a drill with two leadership transfers against a fake cluster.
-fn drill(bug: Bug) -> (drill::DrillRun, DrillTarget) {
+fn drill(bug: Bug) -> drill::DrillRun {
     drill_with(bug, plan(FaultKind::Transfer))
 }
 
@@ -252,20 +276,19 @@ fn plan(fault: FaultKind) -> DrillPlan {
     DrillPlan { faults: vec![fault], pace_ms: 5, failover_timeout: TIMEOUT, ..DrillPlan::default() }
 }
 
-fn drill_with(bug: Bug, plan: DrillPlan) -> (drill::DrillRun, DrillTarget) {
+fn drill_with(bug: Bug, plan: DrillPlan) -> drill::DrillRun {
     let (fake, servers) = FakeCluster::start(bug);
-    let mut target = DrillTarget::Remote(servers, None);
     let plan = DrillPlan { iterations: 2, clients: 2, ..plan };
     let exercised = fake.state.lock().exercised.clone();
     // The clients go on while this hook waits, so a slow machine gets enough load too.
     let await_load = |_: u32, _: &IterationReport| assert!(exercised.wait(TIMEOUT));
     let hooks = ProgressHooks { progress: &|_| {}, iteration: &await_load };
-    let outcome = drill::run(&mut target, &plan, &Interrupt::default(), &hooks);
-    (outcome.expect("the fake nodes respond"), target)
+    let outcome = drill::run(&servers, &plan, &Interrupt::default(), &hooks);
+    outcome.expect("the fake nodes respond")
 }
 
 fn report(bug: Bug) -> DrillReport {
-    drill(bug).0.report
+    drill(bug).report
 }
 
 #[test]
@@ -277,26 +300,25 @@ fn correct_nodes_pass_the_drill() {
 
 #[test]
 fn detects_lost_records_and_saves_evidence() {
-    let (outcome, mut target) = drill(Bug::Loss);
+    let outcome = drill(Bug::Loss);
     let summary = &outcome.report.summary;
     assert!(summary.lost > 0 && !outcome.report.is_safe(), "{summary:#?}");
     assert_eq!((summary.duplicated, summary.linearizable_missed), (0, 0), "{summary:#?}");
     assert!(summary.examples[0].contains("was acknowledged and is not on"), "{summary:#?}");
 
     let parent = tempfile::tempdir().unwrap();
-    let dir = evidence::save(parent.path(), &outcome, &mut target).unwrap();
+    let dir = evidence::save(parent.path(), &outcome, None).unwrap();
     let read = |file: &str| std::fs::read_to_string(dir.join(file)).unwrap();
     assert_eq!(read("history.jsonl").lines().count(), outcome.operations.len());
     assert!(read("ledger-2.jsonl").lines().count() < read("ledger-1.jsonl").lines().count());
     let saved: serde_json::Value = serde_json::from_str(&read("report.json")).unwrap();
     assert_eq!(saved["summary"]["lost"], summary.lost);
 
-    // The local nodes' data is preserved even if saving the artifacts fails.
-    let fleet = Fleet::new(FleetConfig::new(1), &StopSignal::new()).unwrap();
+    // The local nodes' data is preserved even if saving the evidence fails.
+    let mut fleet = Fleet::new(FleetConfig::new(1), &StopSignal::new()).unwrap();
     let nodes = fleet.dir().to_owned();
-    let mut target = DrillTarget::Local(Box::new(fleet));
-    evidence::save(&dir.join("report.json"), &outcome, &mut target).unwrap_err();
-    drop(target);
+    evidence::save(&dir.join("report.json"), &outcome, Some(&mut fleet)).unwrap_err();
+    drop(fleet);
     std::fs::remove_dir_all(nodes).unwrap();
 }
 
@@ -325,7 +347,7 @@ fn detects_stale_reads() {
 fn a_cluster_that_never_recovers_gets_a_report() {
     let max = Duration::from_secs(3);
     let plan = DrillPlan { settle_timeout: max, rejoin_timeout: max, ..plan(FaultKind::Transfer) };
-    let (outcome, _) = drill_with(Bug::Leaderless, plan);
+    let outcome = drill_with(Bug::Leaderless, plan);
     let (report, summary) = (&outcome.report, &outcome.report.summary);
     assert_eq!(
         (report.iterations.len(), report.verdict()),
@@ -338,24 +360,12 @@ fn a_cluster_that_never_recovers_gets_a_report() {
 }
 
 #[test]
-fn fault_begins_when_the_node_says_and_has_no_times_without_that_response() {
-    let told = drill_with(Bug::None, plan(FaultKind::Term)).0.report;
-    assert_eq!(told.verdict(), Verdict::Passed, "{:#?}", told.summary);
-    assert!(told.iterations.iter().all(|it| it.t_s > ACTS_AFTER.as_secs_f64()), "{told:#?}");
-
-    let lost = drill_with(Bug::LostResponse, plan(FaultKind::Crash)).0.report;
-    assert!(lost.verdict() == Verdict::Passed && lost.summary.acked > 0, "{:#?}", lost.summary);
-    assert!(lost.iterations.iter().all(|it| it.measurement.0.is_none()), "{lost:#?}");
-    let slo = drill::Slo::parse_list("pause_ms<100s").unwrap();
-    let lost = drill_with(
-        Bug::LostResponse,
-        DrillPlan {
-            slo,
-            faults: vec![FaultKind::Crash, FaultKind::Transfer],
-            ..plan(FaultKind::Crash)
-        },
-    );
-    assert_eq!(lost.0.report.summary.missed, ["pause_ms<100s: not every fault was measured"]);
+fn drill_times_a_fault_without_its_response_and_waits_for_the_new_process() {
+    let report = drill_with(Bug::LostResponse, plan(FaultKind::Term)).report;
+    assert!(report.verdict() == Verdict::Passed && report.summary.acked > 0, "{report:#?}");
+    assert_eq!(report.summary.unmeasured, 0, "{report:#?}");
+    let [first, second] = &report.iterations[..] else { panic!("{report:#?}") };
+    assert!(second.t_s - first.t_s >= SHUTDOWN_DELAY.as_secs_f64(), "{report:#?}");
 }
 
 #[test]
@@ -367,8 +377,7 @@ fn pause_does_not_include_the_rest_of_the_clients() {
     let interrupt =
         Interrupt { graceful: fake.state.lock().elected.clone(), ..Interrupt::default() };
     let hooks = ProgressHooks { progress: &|_| {}, iteration: &|_, _| {} };
-    let mut target = DrillTarget::Remote(servers, None);
-    let report = drill::run(&mut target, &plan, &interrupt, &hooks).unwrap().report;
+    let report = drill::run(&servers, &plan, &interrupt, &hooks).unwrap().report;
     let pause_ms = report.summary.times["pause_ms"].max;
     assert!(pause_ms.is_some_and(|ms| ms < clock::millis(TIMEOUT)), "{report:#?}");
 }
@@ -384,17 +393,7 @@ fn new_leader_without_a_write_is_no_recovery() {
     let (fake, servers) = FakeCluster::start(Bug::NoWrites);
     let status = fake.status(0, &fake.state.lock());
     let plan = DrillPlan { failover_timeout: Duration::from_secs(3), ..plan(FaultKind::Transfer) };
-    let mut target = DrillTarget::Remote(servers, None);
-    let outcome = drill::fail_over(&mut target, &plan, &Interrupt::default(), &status).unwrap();
+    let outcome = drill::fail_over(&servers, &plan, &Interrupt::default(), &status).unwrap();
     assert_eq!(outcome.recovery, drill::Recovery::NoWrite);
     assert_eq!(outcome.report.measurement.times().pause_ms, None);
-}
-
-#[test]
-fn rolling_restart_waits_for_each_process_to_exit() {
-    let (outcome, _) = drill_with(Bug::None, plan(FaultKind::RollingRestart));
-    assert_eq!(outcome.report.verdict(), Verdict::Passed, "{:#?}", outcome.report.summary);
-    let [first, second] = &outcome.report.iterations[..] else { panic!("{:#?}", outcome.report) };
-    let restarts_s = second.t_s - first.t_s;
-    assert!(restarts_s >= 3.0 * SHUTDOWN_DELAY.as_secs_f64(), "{restarts_s} s");
 }

@@ -30,16 +30,11 @@ from pathlib import Path
 
 from nodes import ROOT, fetch, post_form, running
 
-# Embeds with the slowest method, extracts, and commits without an image, which are small and must
-# still be served.
-LOAD = ["--mode", "embed=60,extract=20,commit=20", "--cover", str(ROOT / "assets"),
-        "--method", "adaptive", "--secret-bytes", "4096"]
+# Embeds with the slowest method.
+LOAD = ["--cover", str(ROOT / "assets/dandelions.jpg"), "--method", "adaptive", "--secret-bytes", "4096"]
 BASELINE_S = 30
-# The smallest acceptable share of the work of 1x. One embed counts as much as seven extracts,
-# because it takes that much time. Commits take almost no time. They do not count, because many of
-# them would hide a collapse.
+# The smallest acceptable share of the work of 1x.
 GOODPUT_SHARE = 0.75
-WORK = {"embed": 7, "extract": 1}
 # The first response after the end may have to wait for earlier requests.
 FIRST_RESPONSE_S = 4.0
 
@@ -100,8 +95,7 @@ def main():
 
 
 def measure(cluster, binary, args):
-    baseline = bench(binary, cluster.servers(), "--clients", "8",
-                     "--warm-up", "5s", "--duration", f"{BASELINE_S}s")
+    baseline = bench(binary, cluster.servers(), "--clients", "8", "--duration", f"{BASELINE_S}s")
     rate = baseline["throughput_rps"] * args.factor
     before = {name: counters(cluster, name) for name in ("requests_rejected_total", "http_requests_total")}
     term = latest_term(cluster)
@@ -137,13 +131,9 @@ def measure(cluster, binary, args):
     }
 
 
-def work_rate(run):
-    return sum(WORK.get(mode, 0) * part["ok"] for mode, part in run["by_mode"].items()) / run["duration_s"]
-
-
 def report(result, args):
     baseline, overload = result["baseline"], result["overload"]
-    goodput = work_rate(overload) / work_rate(baseline)
+    goodput = overload["throughput_rps"] / baseline["throughput_rps"]
     peak = max(result["memory_max_mib"])
     statuses = {}
     for labels, count in result["responses"].items():
@@ -155,21 +145,13 @@ def report(result, args):
         f"1x, closed loop, {BASELINE_S} s: {baseline['throughput_rps']:.1f} requests/s, "
         f"p50 {baseline['latency_ms']['p50']:.0f} ms, p99 {baseline['latency_ms']['p99']:.0f} ms",
         f"{args.factor:g}x, open loop, {overload['duration_s']:.0f} s: {result['rate_rps']:.1f} due/s, "
-        f"{overload['throughput_rps']:.1f} served/s; {goodput:.2f} of the embeds and extracts of 1x",
+        f"{overload['throughput_rps']:.1f} served/s; {goodput:.2f} of the embeds of 1x",
         f"of {overload['requests']} requests {overload['ok']} were served, {overload['failed']} rejected; "
         f"unknown {overload['unknown']}",
         f"latency of served requests: p50 {overload['latency_ms']['p50']:.0f} ms, "
         f"p99 {overload['latency_ms']['p99']:.0f} ms "
         f"(without waiting to be sent: {overload['service_ms']['p99']:.0f} ms), "
         f"longest gap {overload['max_gap_ms']:.0f} ms",
-    ]
-    for mode, part in baseline["by_mode"].items():
-        lines.append(f"  1x: {mode}: {part['ok']} served in {baseline['duration_s']:.0f} s")
-    for mode, part in overload["by_mode"].items():
-        p99 = part["latency_ms"]["p99"]
-        lines.append(f"  {mode}: {part['ok']} served, {part['failed']} rejected"
-                     + (f", p99 {p99:.0f} ms" if p99 else ""))
-    lines += [
         f"responses by status: {statuses}; rejections by reason: "
         + str({re.search(r'"(.*)"', k)[1]: int(n) for k, n in result["rejected"].items()}),
         "peak memory of each node, in MiB: "

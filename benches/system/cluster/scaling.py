@@ -55,7 +55,7 @@ def bench(args, cluster):
     """Returns the requests per second of `bench`, and a description of its latencies."""
     load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
             f"--mode={args.mode}", f"--clients={args.clients * len(cluster.nodes)}",
-            f"--duration={args.seconds}s", "--warm-up=2s", "--json",
+            f"--duration={args.seconds}s", "--json",
             f"--secret-bytes={args.secret_bytes}"]
     if args.cover:
         load.append(f"--cover={args.cover}")

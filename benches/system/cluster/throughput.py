@@ -89,7 +89,7 @@ def wrk(directory, ports, clients, seconds, script):
 
 def bench(binary, servers, clients, seconds, extra):
     command = [binary, "bench", f"--servers={servers}", f"--clients={clients}",
-               f"--duration={seconds}s", "--warm-up=1s", "--json", *extra]
+               f"--duration={seconds}s", "--json", *extra]
     result = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
     latency = result["latency_ms"]
     return {"rate": result["throughput_rps"], "p50": latency["p50"], "p99": latency["p99"],

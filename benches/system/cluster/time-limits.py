@@ -192,7 +192,7 @@ def kill_leader_agrees_with_others(binary):
     longest_ms = max(report[key] for key in ["elected_ms", "pause_ms"])
     yield Measurement("`kill-leader` reports the failover of a frozen leader", longest_ms, 800)
     yield Measurement("`kill-leader` differs from a client's pause", abs(report["pause_ms"] - pause_ms), pause_ms / 5)
-    yield Measurement("the replay differs from `kill-leader`", abs(replay["elected_ms"] - elected_ms), elected_ms / 2)
+    yield Measurement("the replay differs from `kill-leader`", abs(replay["elected_ms"] - elected_ms), 1)
 
 
 def wait_for_load(node, command, records):

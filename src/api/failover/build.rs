@@ -1,4 +1,4 @@
-//! Selects what mattered in a failover, and makes the timeline of it. Begin with [`Timeline::new`].
+//! Selects what mattered in a failover, and makes the timeline of it. Begin with [`Timeline::of_election`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -10,23 +10,12 @@ use super::{Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Pause, Span, Timeli
 use crate::admin::FaultAction;
 use crate::ident::NodeName;
 
-/// A node remembers only its last start. Without an observer, a later one than this after the fault may
+/// A node remembers only its last start. Without a probe, a later one than this after the fault may
 /// not have been its first.
 const RETURN_MS_MAX: f64 = 60_000.0;
 
-/// What an observer knows of the faults that it has caused. Times are milliseconds on its clock.
-#[derive(Debug, Clone, Copy)]
-pub struct Evidence<'a> {
-    pub old_leader: &'a NodeName,
-    pub old_term: u64,
-    /// Sorted by time.
-    pub faults: &'a [Fault],
-    /// A node that has restarted may have several.
-    pub histories: &'a [AlignedHistory],
-    /// When each write of a probe was acknowledged, from before the first fault on. `None` without a
-    /// probe, and empty if writes did not resume.
-    pub acks_ms: Option<&'a [f64]>,
-}
+/// An isolation silences a leader within this time, unless it is one-way and spares the keepalives.
+const SILENCE_DELAY_MS_MAX: f64 = 250.0;
 
 /// Returns the leader of each term of which `histories` know one.
 pub fn elections(histories: &[AlignedHistory]) -> BTreeMap<u64, &NodeName> {
@@ -44,25 +33,32 @@ pub fn elections(histories: &[AlignedHistory]) -> BTreeMap<u64, &NodeName> {
 }
 
 impl Timeline {
-    /// Returns the timeline of faults whose times the observer knows, or `None` if there is no fault.
-    pub fn new(evidence: Evidence<'_>) -> Option<Self> {
-        let terms = evidence.old_term..=u64::MAX;
-        Draft::new(evidence, &terms).finish(evidence)
+    /// Returns the timeline of the election of `term`. Returns `None` if the nodes know of no earlier leader,
+    /// or of nothing that happened to it. A node that has restarted may have several `histories`.
+    pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
+        let (&old_term, _) = elections(histories).range(..term).next_back()?;
+        let mut draft = Draft::new(histories, &(old_term..=term))?;
+        let fault = draft.find_fault()?;
+        let latest_ms = fault.at_ms + RETURN_MS_MAX;
+        if draft.restart_ms(fault).is_some_and(|at_ms| at_ms > latest_ms) {
+            draft.merged.starts.retain(|(node, _)| *node != fault.node);
+            draft.merged.sightings.retain(|it| it.node != fault.node);
+        }
+        Some(draft.finish(fault, None))
     }
 
-    /// Returns the timeline of the election of `term`, whose cause only the nodes know. Returns `None` if
-    /// they know of no earlier leader, or of nothing that happened to it.
-    pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
-        let (&old_term, &old_leader) = elections(histories).range(..term).next_back()?;
-        let evidence = Evidence { old_leader, old_term, faults: &[], histories, acks_ms: None };
-        let mut draft = Draft::new(evidence, &(old_term..=term));
-        let fault = draft.find_fault(old_leader, old_term)?;
-        let latest_ms = fault.at_ms + RETURN_MS_MAX;
-        if draft.restart_ms(&fault).is_some_and(|at_ms| at_ms > latest_ms) {
-            draft.merged.starts.retain(|(node, _)| *node != old_leader);
-            draft.merged.sightings.retain(|it| it.node != old_leader);
-        }
-        draft.finish(Evidence { faults: &[fault], ..evidence })
+    /// Like [`Self::of_election`], for all elections after `old_term`, and with the pause that a probe has seen.
+    ///
+    /// `acks_ms` says when each write of the probe was acknowledged, on the observer's clock, from before
+    /// the fault on. It is empty if writes did not resume.
+    pub fn with_probe(
+        old_term: u64,
+        histories: &[AlignedHistory],
+        acks_ms: &[f64],
+    ) -> Option<Self> {
+        let draft = Draft::new(histories, &(old_term..=u64::MAX))?;
+        let fault = draft.find_fault()?;
+        Some(draft.finish(fault, Some(acks_ms)))
     }
 }
 
@@ -89,6 +85,8 @@ struct FailedProbe {
 /// A timeline whose times are still those of the observer's clock.
 struct Draft<'a> {
     merged: Merged<'a>,
+    old_leader: &'a NodeName,
+    old_term: u64,
     /// The elections after the old leader's, by term.
     elections: Vec<Election<'a>>,
     happenings: Vec<(f64, Happening<'a>)>,
@@ -98,13 +96,24 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn new(evidence: Evidence<'a>, terms: &RangeInclusive<u64>) -> Self {
-        let merged = clocks::merge(evidence.histories, terms);
-        let leaders = elections(evidence.histories).into_iter();
-        let later = leaders.filter(|(term, _)| *term > evidence.old_term && terms.contains(term));
+    /// Returns `None` if the leader of the first of the `terms` is unknown.
+    fn new(histories: &'a [AlignedHistory], terms: &RangeInclusive<u64>) -> Option<Self> {
+        let merged = clocks::merge(histories, terms);
+        let old_term = *terms.start();
+        let mut leaders = elections(histories);
+        let old_leader = leaders.remove(&old_term)?;
+        let later = leaders.into_iter().filter(|(term, _)| terms.contains(term));
         let elections =
             later.filter_map(|(term, leader)| election(&merged, term, leader)).collect();
-        Self { merged, elections, happenings: Vec::new(), arrows: Vec::new(), roles: Vec::new() }
+        Some(Self {
+            merged,
+            old_leader,
+            old_term,
+            elections,
+            happenings: Vec::new(),
+            arrows: Vec::new(),
+            roles: Vec::new(),
+        })
     }
 
     fn exchanges(&self, kind: MessageKind, term: u64) -> impl Iterator<Item = Exchange<'a>> {
@@ -130,75 +139,99 @@ impl<'a> Draft<'a> {
         probes
     }
 
-    /// Returns the first failed probe of those that made the next leader stand for election.
-    fn first_suspicion(&self, old_term: u64) -> Option<FailedProbe> {
-        if self.exchanges(MessageKind::Transfer, old_term).next().is_some() {
-            return None;
-        }
-        self.failed_probes(self.elections.first()?.leader, old_term).first().copied()
-    }
-
-    /// Returns the latest time at which the old leader's fault can have begun: that of its first effect.
-    fn first_effect_ms(&self, old_term: u64) -> Option<f64> {
-        let transfer = self.exchanges(MessageKind::Transfer, old_term).next().map(|it| it.sent_ms);
+    /// Returns what happened to the old leader, and when.
+    ///
+    /// The time comes from the clock of the next leader, like that of its victory. So the time of the
+    /// election does not depend on how an observer has aligned the clocks.
+    fn find_fault(&self) -> Option<Fault<'a>> {
+        let election = *self.elections.first()?;
+        let transfer = self.exchanges(MessageKind::Transfer, self.old_term).next();
+        let suspicion = match transfer {
+            Some(_) => None,
+            None => self.failed_probes(election.leader, self.old_term).first().copied(),
+        };
         // The connection closed because of the fault. But a silent leader was last heard before it.
-        let suspicion = self
-            .first_suspicion(old_term)
-            .map(|it| if it.is_refused { it.silent_since_ms } else { it.failed_ms });
-        let election = self.elections.first().map(|it| it.began_ms);
-        [transfer, suspicion, election].into_iter().flatten().reduce(f64::min)
-    }
-
-    /// Returns what happened to `leader`, by its own history or else by those of the others.
-    fn find_fault(&self, leader: &NodeName, term: u64) -> Option<Fault> {
-        let effect_ms = self.first_effect_ms(term)?;
-        let won_ms = self.elections.first()?.won_ms;
-        let mut injected = None;
-        for it in self.merged.sightings.iter().filter(|it| it.at_ms <= won_ms) {
-            match it.fact {
-                Fact::Fault { node, action } if node == leader => {
-                    injected = cause_of(*action).zip(Some(it.at_ms)).or(injected);
-                }
-                Fact::Restored if it.node == leader && it.at_ms < effect_ms => injected = None,
-                _ => {}
-            }
-        }
-        let is_transfer = self.exchanges(MessageKind::Transfer, term).next().is_some();
+        let noticed_ms =
+            suspicion.map(|it| if it.is_refused { it.silent_since_ms } else { it.failed_ms });
+        let effects_ms = transfer.map(|it| it.sent_ms).into_iter().chain(noticed_ms);
+        let effect_ms = effects_ms.fold(election.began_ms, f64::min);
         // A leader that is isolated or frozen transfers nothing.
-        let injected = injected.filter(|(cause, at_ms)| {
-            let is_silent = matches!(cause, Cause::Isolation | Cause::Freeze);
-            effect_ms - at_ms <= CAUSE_AGE_MS_MAX && !(is_silent && is_transfer)
+        let recorded = self.recorded_fault(election, effect_ms).filter(|it| {
+            effect_ms - it.at_ms <= CAUSE_AGE_MS_MAX
+                && !(it.cause.is_silent() && transfer.is_some())
         });
-        let (cause, at_ms) = match (injected, self.first_suspicion(term)) {
-            (Some(injected), _) => injected,
+        let (cause, at_ms) = match (recorded, suspicion) {
+            // Only the old leader has recorded this fault, and no message ties its clock to the others.
+            (Some(fault), Some(probe))
+                if fault.cause.is_silent()
+                    && !probe.is_refused
+                    && (fault.cause == Cause::Freeze
+                        || probe.silent_since_ms - fault.at_ms <= SILENCE_DELAY_MS_MAX) =>
+            {
+                (fault.cause, probe.silent_since_ms)
+            }
+            (Some(fault), _) => (fault.cause, fault.at_ms),
             (None, Some(probe)) if probe.is_refused => (Cause::Crash, probe.silent_since_ms),
             (None, Some(probe)) => (Cause::Silence, probe.silent_since_ms),
-            (None, None) if is_transfer => (Cause::Transfer, effect_ms),
+            (None, None) if transfer.is_some() => (Cause::Transfer, effect_ms),
             (None, None) => return None,
         };
-        Some(Fault { node: leader.clone(), cause, at_ms, requested_ms: f64::NEG_INFINITY })
+        Some(Fault { node: self.old_leader, cause, at_ms: at_ms.min(effect_ms) })
     }
 
-    fn finish(self, evidence: Evidence<'_>) -> Option<Timeline> {
-        let mut faults = evidence.faults.to_vec();
-        let is_failover = matches!(&faults[..], [only] if only.node == *evidence.old_leader);
-        let first = faults.first_mut()?;
-        if is_failover && let Some(effect_ms) = self.first_effect_ms(evidence.old_term) {
-            first.at_ms = clamp(effect_ms, &(first.requested_ms..=first.at_ms));
+    /// Returns the last thing that an operator did to the old leader before `election`, unless it was undone
+    /// before its first effect at `effect_ms`.
+    fn recorded_fault(&self, election: Election<'a>, effect_ms: f64) -> Option<Fault<'a>> {
+        let node = self.old_leader;
+        let mut records: Vec<(&NodeName, Fault<'a>)> = Vec::new();
+        for it in &self.merged.sightings {
+            let (cause, at_ms) = match it.fact {
+                Fact::Fault { node: failed, action } if failed == node => {
+                    (cause_of(*action), it.at_ms)
+                }
+                Fact::RequestedTransfer { took_ms } if it.term == self.old_term => {
+                    (Some(Cause::Transfer), it.at_ms - took_ms)
+                }
+                Fact::Restored if it.node == node && it.at_ms < effect_ms => {
+                    records.clear();
+                    continue;
+                }
+                _ => continue,
+            };
+            let at_ms = at_ms - self.clock_error_ms(it.node, election);
+            if let Some(cause) = cause
+                && at_ms <= election.won_ms
+            {
+                records.push((it.node, Fault { node, cause, at_ms }));
+            }
         }
-        // The draft is about to borrow from `faults`.
-        let draft: Draft<'_> = self;
-        Some(draft.with_faults(Evidence { faults: &faults, ..evidence }, is_failover))
+        let cause = records.last()?.1.cause;
+        records.retain(|(_, fault)| fault.cause == cause);
+        // The old leader's own record may end with its process, so not every observer gets it.
+        let rank = |witness: &'a NodeName| (witness == node, witness != election.leader, witness);
+        let (_, fault) = records.into_iter().rev().min_by_key(|(witness, _)| rank(witness))?;
+        Some(fault)
     }
 
-    /// `evidence` has a fault. `is_failover` is true if it has only one, which hit the leader.
-    fn with_faults(mut self, evidence: Evidence<'a>, is_failover: bool) -> Timeline {
-        let Evidence { old_leader, old_term, faults, acks_ms, .. } = evidence;
-        let origin_ms = faults[0].at_ms;
+    /// Returns how far the aligned clock of `voter` is ahead of the winner's. Like NTP, this assumes that
+    /// the request for its vote took as long as the response. Returns 0 without such a request.
+    fn clock_error_ms(&self, voter: &NodeName, election: Election<'a>) -> f64 {
+        let mut votes = self.exchanges(MessageKind::Vote, election.term);
+        let Some(vote) = votes.find(|it| it.from == election.leader && it.to == voter) else {
+            return 0.0;
+        };
+        let request_ms = vote.arrived_ms - vote.sent_ms;
+        let response_ms = vote.returned_ms - vote.replied_ms;
+        (request_ms - response_ms) / 2.0
+    }
+
+    /// `acks_ms` is `None` without a probe.
+    fn finish(mut self, fault: Fault<'a>, acks_ms: Option<&[f64]>) -> Timeline {
+        let Self { old_leader, old_term, .. } = self;
+        let origin_ms = fault.at_ms;
         let gaps = gaps(acks_ms.unwrap_or_default(), origin_ms);
-        let election_pause =
-            if is_failover { self.election_pause(&gaps, &faults[0]) } else { None };
-        self.happenings.extend(faults.iter().map(|it| (it.at_ms, Happening::Fault(it))));
+        let election_pause = self.election_pause(&gaps, fault);
+        self.happenings.push((origin_ms, Happening::Fault(fault)));
         let mut previous = (old_leader, old_term);
         let mut first_win_ms = None;
         let mut first_commit_ms = None;
@@ -216,10 +249,7 @@ impl<'a> Draft<'a> {
             first_commit_ms = first_commit_ms.or(commit_ms);
             previous = (election.leader, election.term);
         }
-        let returns: Vec<Option<f64>> = faults
-            .iter()
-            .map(|it| self.add_return(it, old_leader, old_term, first_commit_ms))
-            .collect();
+        let caught_up_ms = self.add_return(fault, first_commit_ms);
         let pauses: Vec<Pause> = if acks_ms.is_some() {
             let other = longest(gaps)
                 .filter(|gap| election_pause.is_none_or(|it| gap.length_ms() > it.length_ms()));
@@ -236,13 +266,12 @@ impl<'a> Draft<'a> {
         }
         let pause_ms = longest(pauses.iter().copied()).map(Pause::length_ms);
         let since = |at_ms: f64| at_ms - origin_ms;
-        let all_returned = returns.into_iter().collect::<Option<Vec<f64>>>();
         let times = Times {
-            elected_ms: if is_failover { first_win_ms.map(since) } else { None },
+            elected_ms: first_win_ms.map(since),
             pause_ms,
-            caught_up_ms: all_returned.and_then(|all| all.into_iter().reduce(f64::max)).map(since),
+            caught_up_ms: caught_up_ms.map(since),
         };
-        let lanes = self.lanes(evidence);
+        let lanes = self.lanes(fault);
         self.happenings.sort_by(|a, b| a.0.total_cmp(&b.0));
         self.arrows.sort_by(|a, b| a.sent_ms.total_cmp(&b.sent_ms));
         let shift = |it: Arrow| Arrow {
@@ -267,13 +296,13 @@ impl<'a> Draft<'a> {
     /// Returns the longest of the `gaps` that began before the next leader's first commit. If `fault`
     /// keeps the old leader from committing, the pause lasts at least from then until a follower has
     /// stored the next leader's first entry.
-    fn election_pause(&self, gaps: &[Pause], fault: &Fault) -> Option<Pause> {
+    fn election_pause(&self, gaps: &[Pause], fault: Fault<'_>) -> Option<Pause> {
         let election = self.elections.first()?;
         let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
         let mut pause = longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))?;
         let stored_ms = self.first_stored_ms(*election);
         // An earlier response is a late one, to a write that was committed before the fault.
-        if matches!(fault.cause, Cause::Crash | Cause::Wipe | Cause::Freeze | Cause::Isolation)
+        if matches!(fault.cause, Cause::Crash | Cause::Freeze | Cause::Isolation)
             && let Some(last) = gaps.iter().find(|gap| gap.to_ms >= stored_ms)
         {
             pause.from_ms = pause.from_ms.min(fault.at_ms);
@@ -426,20 +455,14 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns when the node of `fault` started again, if it has.
-    fn restart_ms(&self, fault: &Fault) -> Option<f64> {
-        let starts = self.merged.starts.iter().filter(|(node, _)| **node == fault.node);
+    fn restart_ms(&self, fault: Fault<'_>) -> Option<f64> {
+        let starts = self.merged.starts.iter().filter(|(node, _)| *node == fault.node);
         starts.map(|(_, at_ms)| *at_ms).filter(|at_ms| *at_ms > fault.at_ms).reduce(f64::min)
     }
 
     /// Adds the end of `fault`, and returns when its node had caught up.
-    fn add_return(
-        &mut self,
-        fault: &'a Fault,
-        old_leader: &NodeName,
-        old_term: u64,
-        first_commit_ms: Option<f64>,
-    ) -> Option<f64> {
-        let node = &fault.node;
+    fn add_return(&mut self, fault: Fault<'a>, first_commit_ms: Option<f64>) -> Option<f64> {
+        let node = fault.node;
         let restart_ms = self.restart_ms(fault);
         match restart_ms {
             Some(at_ms) => self.happenings.push((at_ms, Happening::Restart { node })),
@@ -452,30 +475,26 @@ impl<'a> Draft<'a> {
         if let Some(it) = own.clone().find(|it| *it.fact == Fact::Restored) {
             self.happenings.push((it.at_ms, Happening::Restoration { node }));
         }
-        let was_leader = node == old_leader;
-        let caught_up =
-            own.find(|it| *it.fact == Fact::CaughtUp && (it.term > old_term || !was_leader))?;
+        let caught_up = own.find(|it| *it.fact == Fact::CaughtUp && it.term > self.old_term)?;
         // It cannot have had the new leader's entry before that was committed.
-        let earliest_ms = if was_leader { first_commit_ms } else { None };
-        let at_ms = caught_up.at_ms.max(earliest_ms.unwrap_or(since_ms));
-        self.happenings.push((at_ms, Happening::CaughtUp { node, was_leader }));
+        let at_ms = caught_up.at_ms.max(first_commit_ms.unwrap_or(since_ms));
+        self.happenings.push((at_ms, Happening::CaughtUp { node }));
         Some(at_ms)
     }
 
-    fn lanes(&self, evidence: Evidence<'a>) -> Vec<Lane> {
+    fn lanes(&self, fault: Fault<'a>) -> Vec<Lane> {
         let reporters = self.merged.starts.iter().map(|(node, _)| *node);
         let others = self.arrows.iter().flat_map(|it| [&it.from, &it.to]);
-        let failed = evidence.faults.iter().map(|it| &it.node).chain([evidence.old_leader]);
-        let nodes: BTreeSet<&NodeName> = reporters.chain(others).chain(failed).collect();
-        nodes.into_iter().map(|node| self.lane(node, evidence)).collect()
+        let nodes: BTreeSet<&NodeName> = reporters.chain(others).chain([fault.node]).collect();
+        nodes.into_iter().map(|node| self.lane(node, fault)).collect()
     }
 
-    fn lane(&self, node: &NodeName, evidence: Evidence<'_>) -> Lane {
+    fn lane(&self, node: &NodeName, fault: Fault<'_>) -> Lane {
         let own = self.roles.iter().filter(|(other, _)| *other == node);
         // A change without a term keeps the node's term.
         let mut changes: Vec<(f64, LaneState, Option<u64>)> =
             own.filter_map(|(_, it)| Some((it.from_ms?, it.state, Some(it.term)))).collect();
-        for fault in evidence.faults.iter().filter(|it| it.node == *node) {
+        if node == fault.node {
             let restart_ms = self.restart_ms(fault);
             if fault.cause.ends_process() {
                 let away = fault.at_ms..restart_ms.unwrap_or(f64::INFINITY);
@@ -485,14 +504,13 @@ impl<'a> Draft<'a> {
             changes.extend(restart_ms.map(|at_ms| (at_ms, LaneState::Follower, None)));
         }
         changes.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let state =
-            if node == evidence.old_leader { LaneState::Leader } else { LaneState::Follower };
-        let mut last = Span { from_ms: None, state, term: evidence.old_term };
+        let state = if node == fault.node { LaneState::Leader } else { LaneState::Follower };
+        let mut last = Span { from_ms: None, state, term: self.old_term };
         let mut spans = vec![last];
         for (at_ms, state, term) in changes {
             let term = term.unwrap_or(last.term);
             if (state, term) != (last.state, last.term) && term >= last.term {
-                last = Span { from_ms: Some(at_ms - evidence.faults[0].at_ms), state, term };
+                last = Span { from_ms: Some(at_ms - fault.at_ms), state, term };
                 spans.push(last);
             }
         }
@@ -502,14 +520,19 @@ impl<'a> Draft<'a> {
 
 impl Cause {
     /// Returns true if the node comes back only as a new process.
-    pub fn ends_process(self) -> bool {
-        matches!(self, Self::Crash | Self::Wipe | Self::Stop | Self::FullDisk)
+    fn ends_process(self) -> bool {
+        matches!(self, Self::Crash | Self::Stop | Self::FullDisk)
+    }
+
+    /// Returns true if an operator has silenced the node.
+    fn is_silent(self) -> bool {
+        matches!(self, Self::Freeze | Self::Isolation)
     }
 
     /// Returns the state of a node with this fault, or `None` if the node keeps its role.
     fn lane_state(self) -> Option<LaneState> {
         match self {
-            Self::Crash | Self::Wipe => Some(LaneState::Down),
+            Self::Crash => Some(LaneState::Down),
             Self::Stop | Self::FullDisk => Some(LaneState::Stopping),
             Self::Freeze | Self::Silence => Some(LaneState::Silent),
             Self::Isolation | Self::SlowDisk | Self::Transfer => None,

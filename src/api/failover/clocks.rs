@@ -128,7 +128,11 @@ fn relevant<'a>(
         _ if it.term != old_term => terms.contains(&it.term),
         Fact::Message { kind: MessageKind::Vote | MessageKind::FirstEntry, .. } => false,
         Fact::Message { .. } | Fact::FailedProbe { .. } => is_recent(it),
-        Fact::Leader(_) | Fact::CaughtUp | Fact::Fault { .. } | Fact::Restored => true,
+        Fact::Leader(_)
+        | Fact::CaughtUp
+        | Fact::Fault { .. }
+        | Fact::RequestedTransfer { .. }
+        | Fact::Restored => true,
     })
 }
 
@@ -162,9 +166,14 @@ fn pair<'a>(halves: Vec<Half<'a>>, offsets: &[f64]) -> Vec<Pairing<'a>> {
     for &sender in &senders {
         let fits = |it: &&Half<'a>| it.key == sender.key && length(it) <= length(&sender);
         let distance = |it: &Half<'_>| (end(it) - end(&sender)).abs();
-        let nearest =
-            receivers.iter().filter(fits).min_by(|a, b| distance(a).total_cmp(&distance(b)));
-        pairings.push(match nearest {
+        let mut fitting = receivers.iter().filter(fits);
+        let receiver = if sender.key.kind == MessageKind::Vote && sender.key.is_granted {
+            // A vote is granted only once, so this choice need not depend on the observer's clock.
+            fitting.next()
+        } else {
+            fitting.min_by(|a, b| distance(a).total_cmp(&distance(b)))
+        };
+        pairings.push(match receiver {
             Some(&receiver) => Pairing::Both { sender, receiver },
             None => Pairing::One(sender),
         });

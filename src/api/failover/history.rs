@@ -52,6 +52,11 @@ pub enum Fact {
     CaughtUp,
     /// An injected fault begins on this node, or on a peer that has announced its exit.
     Fault { node: NodeName, action: FaultAction },
+    /// The term's leader has transferred its leadership, as an operator had requested.
+    RequestedTransfer {
+        /// How long ago the request arrived.
+        took_ms: f64,
+    },
     /// The injected faults have ended.
     Restored,
     /// A probe of the term's leader has failed.

@@ -1,8 +1,8 @@
 //! The timeline of a failover, which the commands, the reports and the dashboard all show.
 //!
 //! Each node keeps a short [`NodeHistory`] on its own monotonic clock. An observer fetches the
-//! histories, and notes where each begins on its own clock. [`Timeline::new`] makes one timeline of
-//! them. No wall clock takes part, so the machines' clocks may differ by any amount.
+//! histories, and notes where each begins on its own clock. [`Timeline::of_election`] makes one
+//! timeline of them. No wall clock takes part, so the machines' clocks may differ by any amount.
 //!
 //! Read `history` first. `clocks` corrects what the network's delay has left uncertain, `build` selects
 //! what mattered, and `steps` words it.
@@ -17,17 +17,17 @@ mod tests;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-pub use self::build::{Evidence, elections};
+pub use self::build::elections;
 pub use self::history::{
     AlignedHistory, Fact, MessageKind, NodeHistory, OBSERVATIONS_MAX, Observation, Side,
 };
 use crate::ident::NodeName;
 
 /// What happened from a fault until the cluster had recovered. All times are in milliseconds since the
-/// first fault. No effect precedes its cause.
+/// fault. No effect precedes its cause.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Timeline {
-    /// When the first fault began, in milliseconds on the observer's clock.
+    /// When the fault began, in milliseconds on the observer's clock.
     #[serde(skip)]
     pub origin_ms: f64,
     /// The leader before the fault.
@@ -54,7 +54,7 @@ pub struct Times {
     /// fault, or from the leadership transfer that follows it, until the new leader's first commit.
     #[schema(required)]
     pub pause_ms: Option<f64>,
-    /// From the fault until each failed node was back, and had the entries that it had missed.
+    /// From the fault until the failed node was back, and had the entries that it had missed.
     #[schema(required)]
     pub caught_up_ms: Option<f64>,
 }
@@ -73,24 +73,19 @@ impl Pause {
     }
 }
 
-/// Something that went wrong with a node.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Fault {
-    pub node: NodeName,
-    pub cause: Cause,
+/// What went wrong with the old leader.
+#[derive(Debug, Clone, Copy)]
+struct Fault<'a> {
+    node: &'a NodeName,
+    cause: Cause,
     /// Milliseconds on the observer's clock.
-    pub at_ms: f64,
-    /// The observer may have learned of the fault late. But it cannot have begun before this time, at which
-    /// the observer asked for it.
-    pub requested_ms: f64,
+    at_ms: f64,
 }
 
 /// The kind of a [`Fault`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+enum Cause {
     Crash,
-    /// A crash after which the node's disk is empty.
-    Wipe,
     /// A graceful shutdown.
     Stop,
     Freeze,

@@ -6,7 +6,7 @@ use crate::ident::{NodeName, counted};
 /// A step before it is worded.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Happening<'a> {
-    Fault(&'a Fault),
+    Fault(Fault<'a>),
     Suspicion { node: &'a NodeName, leader: &'a NodeName, probes: usize, is_refused: bool },
     Agreement { node: &'a NodeName, with: &'a NodeName, leader: &'a NodeName },
     Transfer { from: &'a NodeName, to: &'a NodeName },
@@ -17,7 +17,7 @@ pub(super) enum Happening<'a> {
     WritesResume { pause_ms: f64 },
     Restart { node: &'a NodeName },
     Restoration { node: &'a NodeName },
-    CaughtUp { node: &'a NodeName, was_leader: bool },
+    CaughtUp { node: &'a NodeName },
 }
 
 impl Happening<'_> {
@@ -34,7 +34,7 @@ impl Happening<'_> {
 
     fn node(&self) -> Option<&NodeName> {
         match *self {
-            Self::Fault(fault) => Some(&fault.node),
+            Self::Fault(fault) => Some(fault.node),
             Self::Suspicion { node, .. }
             | Self::Agreement { node, .. }
             | Self::Transfer { from: node, .. }
@@ -44,7 +44,7 @@ impl Happening<'_> {
             | Self::FirstCommit { leader: node }
             | Self::Restart { node }
             | Self::Restoration { node }
-            | Self::CaughtUp { node, .. } => Some(node),
+            | Self::CaughtUp { node } => Some(node),
             Self::WritesResume { .. } => None,
         }
     }
@@ -88,7 +88,7 @@ impl Happening<'_> {
             }
             Self::Restart { node } => format!("{node} starts again"),
             Self::Restoration { node } => format!("the fault of {node} ends"),
-            Self::CaughtUp { node, .. } => format!("{node} has caught up"),
+            Self::CaughtUp { node } => format!("{node} has caught up"),
         }
     }
 
@@ -132,11 +132,8 @@ impl Happening<'_> {
             Self::Restoration { .. } => {
                 ", and any message with a newer term makes it a follower".into()
             }
-            Self::CaughtUp { was_leader: true, .. } => {
-                ": it has the new leader's entries in place of any of its own that were never committed".into()
-            }
             Self::CaughtUp { .. } => {
-                ": the leader has sent it the entries that it missed, so it counts for a majority again".into()
+                ": it has the new leader's entries in place of any of its own that were never committed".into()
             }
         }
     }
@@ -146,20 +143,19 @@ impl Cause {
     fn predicate(self) -> &'static str {
         match self {
             Self::Crash => "crashes",
-            Self::Wipe => "loses its disk",
             Self::Stop => "is told to stop",
             Self::Freeze => "freezes",
             Self::Isolation => "is isolated",
             Self::SlowDisk => "gets a slow disk",
             Self::FullDisk => "has a full disk",
-            Self::Transfer => "must step down",
+            Self::Transfer => "begins to step down",
             Self::Silence => "falls silent",
         }
     }
 
     fn consequence(self) -> &'static str {
         match self {
-            Self::Crash | Self::Wipe => {
+            Self::Crash => {
                 ", and writes need a leader and a majority of the nodes, so the others must manage without it"
             }
             Self::Stop | Self::Transfer => {

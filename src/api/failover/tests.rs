@@ -59,11 +59,90 @@ fn crash(n2_error_ms: f64, n3_error_ms: f64) -> Vec<AlignedHistory> {
     ]
 }
 
-fn timeline(histories: &[AlignedHistory], cause: Cause, at_ms: f64, acks_ms: &[f64]) -> Timeline {
-    let old_leader = &name("n1");
-    let faults = &[Fault { node: name("n1"), cause, at_ms, requested_ms: 0.0 }];
-    Timeline::new(Evidence { old_leader, old_term: 1, faults, histories, acks_ms: Some(acks_ms) })
-        .unwrap()
+fn timeline(histories: &[AlignedHistory], acks_ms: &[f64]) -> Timeline {
+    Timeline::with_probe(1, histories, acks_ms).unwrap()
+}
+
+/// Adds a fact of term 1 to a `history`, at a time on the observer's clock.
+fn add(history: &mut AlignedHistory, at_ms: f64, fact: Fact) {
+    let observation = Observation { at_ms: at_ms - history.started_ms, term: 1, fact };
+    history.history.observations.insert(0, observation);
+}
+
+fn injected(action: FaultAction) -> Fact {
+    Fact::Fault { node: name("n1"), action }
+}
+
+/// Like [`crash`], but n1 has told n2 that it will stop.
+fn stop() -> Vec<AlignedHistory> {
+    let mut histories = crash(0.0, 0.0);
+    add(&mut histories[1], 100.0, injected(FaultAction::Term));
+    histories
+}
+
+/// Asserts that every observer gets `expected_ms`: with a probe or without, and with any error in its clocks.
+#[track_caller]
+fn assert_elected(histories: &[AlignedHistory], expected_ms: f64) {
+    for errors_ms in [[0.0, 0.0, 0.0], [30.0, -20.0, 5.0], [-30.0, 40.0, -3.0], [2.0, 0.0, 40.0]] {
+        let mut histories = histories.to_vec();
+        for (history, error_ms) in histories.iter_mut().zip(errors_ms) {
+            history.started_ms += error_ms;
+            history.error_ms_max = f64::abs(error_ms);
+        }
+        let watched = Timeline::of_election(2, &histories).unwrap();
+        for timeline in [watched, timeline(&histories, &[98.0, 116.0, 120.0, 160.0])] {
+            let elected_ms = timeline.times.elected_ms.unwrap();
+            assert!((elected_ms - expected_ms).abs() < 1e-6, "{errors_ms:?}: {timeline:#?}");
+        }
+    }
+}
+
+#[test]
+fn every_observer_gets_the_same_time_for_a_crash() {
+    // A process that is killed from outside fails when its connection closes.
+    let mut histories = crash(0.0, 0.0);
+    assert_elected(&histories, 10.0);
+    // An injected crash counts from its notice, even if only a voter got that.
+    add(&mut histories[2], 93.0, injected(FaultAction::Crash));
+    assert_elected(&histories, 17.0);
+    add(&mut histories[1], 95.0, injected(FaultAction::Crash));
+    assert_elected(&histories, 15.0);
+    // Only an observer that asked in time has the history of the old process.
+    histories[0] = history("n1", 0.0, 0.0, vec![(90.0, 1, injected(FaultAction::Crash))]);
+    assert_elected(&histories, 15.0);
+}
+
+#[test]
+fn every_observer_gets_the_same_time_for_a_silent_leader() {
+    let leader = name("n1");
+    let timeout =
+        Fact::FailedProbe { leader, attempt: 1, is_refused: false, took_ms: 50.0, silent_ms: 91.0 };
+    let mut histories = crash(0.0, 0.0);
+    histories[1].history.observations[2].fact = timeout;
+    assert_elected(&histories[1..], 100.0);
+    histories[0] = history("n1", 0.0, 0.0, vec![(20.0, 1, injected(FaultAction::Freeze))]);
+    assert_elected(&histories, 100.0);
+    // An overloaded observer has misplaced that clock.
+    histories[0] = history("n1", -HOUR_MS, 0.0, vec![(-900.0, 1, injected(FaultAction::Freeze))]);
+    assert_elected(&histories, 100.0);
+
+    // This leader has sent keepalives long after its fault, and that time counts too.
+    histories[0] = history("n1", -HOUR_MS, 0.0, vec![(-900.0, 1, injected(FaultAction::Isolate))]);
+    assert_eq!(timeline(&histories, &[]).times.elected_ms, Some(1010.0));
+}
+
+#[test]
+fn every_observer_counts_a_transfer_from_its_request() {
+    let n1 = vec![
+        (108.0, 2, message(MessageKind::Vote, Side::Receiver, "n2", 2.0)),
+        (112.0, 1, Fact::RequestedTransfer { took_ms: 22.0 }),
+    ];
+    let n2 = vec![
+        (104.0, 1, message(MessageKind::Transfer, Side::Receiver, "n1", 1.0)),
+        (109.0, 2, message(MessageKind::Vote, Side::Sender, "n1", 4.0)),
+        (110.0, 2, Fact::Leader(name("n2"))),
+    ];
+    assert_elected(&[history("n1", 0.0, 0.0, n1), history("n2", -HOUR_MS, 0.0, n2)], 20.0);
 }
 
 fn labels(timeline: &Timeline) -> Vec<&str> {
@@ -72,8 +151,7 @@ fn labels(timeline: &Timeline) -> Vec<&str> {
 
 #[test]
 fn crash_has_its_three_times_its_steps_and_its_lanes() {
-    let timeline =
-        timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[20.0, 98.0, 101.0, 116.0, 120.0]);
+    let timeline = timeline(&crash(0.0, 0.0), &[20.0, 98.0, 101.0, 116.0, 120.0]);
     let expected =
         Times { elected_ms: Some(10.0), pause_ms: Some(16.0), caught_up_ms: Some(1100.0) };
     assert_eq!(timeline.times, expected);
@@ -108,31 +186,26 @@ fn no_effect_precedes_its_cause_however_wrong_the_alignment_is() {
     for n2_error_ms in errors_ms {
         for n3_error_ms in errors_ms {
             let histories = crash(n2_error_ms, n3_error_ms);
-            for fault_ms in [100.0, 130.0] {
-                let timeline = timeline(&histories, Cause::Crash, fault_ms, &[98.0, 160.0]);
-                let order = [
-                    "n1 crashes",
-                    "n2 cannot",
-                    "n3 agrees",
-                    "n2 stands",
-                    "n3 votes",
-                    "n2 is el",
-                    "n2 commits",
-                    "writes resume",
-                ];
-                let position =
-                    |start| labels(&timeline).iter().position(|it| it.starts_with(start));
-                assert!(
-                    order.map(position).is_sorted() && position(order[0]) == Some(0),
-                    "{timeline:#?}"
-                );
-                assert!(
-                    timeline.arrows.iter().all(|it| (0.0..=it.arrived_ms).contains(&it.sent_ms))
-                );
-                let request =
-                    timeline.arrows.iter().find(|it| it.kind == ArrowKind::VoteRequest).unwrap();
-                assert!(request.arrived_ms - request.sent_ms < 4.0, "{request:?}");
-            }
+            let timeline = timeline(&histories, &[98.0, 160.0]);
+            let order = [
+                "n1 crashes",
+                "n2 cannot",
+                "n3 agrees",
+                "n2 stands",
+                "n3 votes",
+                "n2 is el",
+                "n2 commits",
+                "writes resume",
+            ];
+            let position = |start| labels(&timeline).iter().position(|it| it.starts_with(start));
+            assert!(
+                order.map(position).is_sorted() && position(order[0]) == Some(0),
+                "{timeline:#?}"
+            );
+            assert!(timeline.arrows.iter().all(|it| (0.0..=it.arrived_ms).contains(&it.sent_ms)));
+            let request =
+                timeline.arrows.iter().find(|it| it.kind == ArrowKind::VoteRequest).unwrap();
+            assert!(request.arrived_ms - request.sent_ms < 4.0, "{request:?}");
         }
     }
 }
@@ -143,8 +216,7 @@ fn one_slow_clock_reading_does_not_change_the_time_of_the_election() {
     let errors_ms = [(30.0, 0.0), (0.0, 30.0), (-30.0, 0.0), (0.0, -30.0), (-5.0, 30.0)];
     for (n2_error_ms, n3_error_ms) in errors_ms {
         let histories = crash(n2_error_ms, n3_error_ms);
-        let Timeline { origin_ms, times, .. } =
-            timeline(&histories, Cause::Crash, 100.0, &[98.0, 160.0]);
+        let Timeline { origin_ms, times, .. } = timeline(&histories, &[98.0, 160.0]);
         // A message takes 0.5 ms, so the messages bound the offset no closer than that.
         assert!((origin_ms - 100.0).abs() <= 0.5, "the fault has moved to {origin_ms} ms");
         assert!((times.elected_ms.unwrap() - 10.0).abs() <= 0.5, "{times:?}");
@@ -173,13 +245,17 @@ fn nodes_alone_tell_when_and_why_a_leader_failed() {
 fn what_happened_long_before_or_after_changes_no_time() {
     let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap().times;
     let mut histories = crash(0.0, 0.0);
-    let mut add = |index: usize, at_ms: f64, fact| {
-        let AlignedHistory { history, started_ms, .. } = &mut histories[index];
-        history.observations.insert(0, Observation { at_ms: at_ms - *started_ms, term: 1, fact });
-    };
     // The clocks have drifted by 180 ms since this poll.
-    add(1, -HOUR_MS / 2.0, message(MessageKind::SuspicionPoll, Side::Receiver, "n3", 1.0));
-    add(2, -HOUR_MS / 2.0 + 180.0, message(MessageKind::SuspicionPoll, Side::Sender, "n2", 2.0));
+    add(
+        &mut histories[1],
+        -HOUR_MS / 2.0,
+        message(MessageKind::SuspicionPoll, Side::Receiver, "n3", 1.0),
+    );
+    add(
+        &mut histories[2],
+        -HOUR_MS / 2.0 + 180.0,
+        message(MessageKind::SuspicionPoll, Side::Sender, "n2", 2.0),
+    );
     assert_eq!(Timeline::of_election(2, &histories).unwrap().times, expected);
 
     histories[0] = history(
@@ -199,7 +275,7 @@ fn what_happened_long_before_or_after_changes_no_time() {
 
 #[test]
 fn longer_pause_after_the_election_counts_and_both_are_shown() {
-    let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[99.0, 116.0, 120.0, 150.0]);
+    let timeline = timeline(&crash(0.0, 0.0), &[99.0, 116.0, 120.0, 150.0]);
     let expected = [Pause { from_ms: -1.0, to_ms: 16.0 }, Pause { from_ms: 20.0, to_ms: 50.0 }];
     assert_eq!((timeline.times.pause_ms, timeline.pauses), (Some(30.0), expected.into()));
 }
@@ -211,22 +287,24 @@ fn late_response_shortens_neither_the_pause_nor_the_election() {
         [(90.0, 104.0, -10.0), (93.0, 104.0, 0.0), (90.0, 107.0, -10.0), (90.0, 112.0, -10.0)]
     {
         let acks_ms = [last_ms, late_ms, 116.0, 120.0];
-        let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &acks_ms);
+        let timeline = timeline(&crash(0.0, 0.0), &acks_ms);
         assert_eq!(timeline.pauses, [Pause { from_ms, to_ms: 16.0 }]);
         assert_eq!(timeline.times.elected_ms, Some(10.0));
     }
-    let timeline = timeline(&crash(0.0, 0.0), Cause::Stop, 100.0, &[90.0, 107.0, 116.0, 120.0]);
+    let timeline = timeline(&stop(), &[90.0, 107.0, 116.0, 120.0]);
     assert_eq!(timeline.times.elected_ms, Some(10.0));
 }
 
 #[test]
 fn times_that_nobody_has_seen_stay_unknown() {
-    assert_eq!(timeline(&[], Cause::Crash, 100.0, &[98.0]).times, Times::default());
+    assert_eq!(Timeline::with_probe(1, &[], &[98.0]), None);
     // A node that stops catches up with its successor before it exits.
-    let mut histories = crash(0.0, 0.0);
+    let mut histories = stop();
     histories[0] = history("n1", 0.0, 0.0, vec![(115.0, 2, Fact::CaughtUp)]);
-    assert_eq!(timeline(&histories, Cause::Stop, 100.0, &[]).times.caught_up_ms, None);
-    assert_eq!(timeline(&histories, Cause::Transfer, 100.0, &[]).times.caught_up_ms, Some(15.0));
+    assert_eq!(timeline(&histories, &[]).times.caught_up_ms, None);
+    histories[1] = crash(0.0, 0.0).remove(1);
+    add(&mut histories[1], 100.0, message(MessageKind::Transfer, Side::Receiver, "n1", 0.0));
+    assert_eq!(timeline(&histories, &[]).times.caught_up_ms, Some(15.0));
 }
 
 #[test]

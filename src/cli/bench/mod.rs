@@ -1,7 +1,6 @@
-//! `stegcluster bench`: load-tests the cluster. `files` loads the inputs, `progress` shows live
-//! statistics, and `text` renders the result.
+//! `stegcluster bench`: load-tests the cluster. `progress` shows live statistics,
+//! and `text` renders the result.
 
-mod files;
 mod progress;
 mod text;
 
@@ -10,22 +9,21 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
-use stegcluster_api::limits::QUEUE_TIMEOUT;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal, TestRun};
-use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::load::meter::LoadStats;
 use stegcluster_ops::load::{
-    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, generator,
+    self, BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, Pacing, Secret,
+    TestData,
 };
 use stegcluster_types::Method;
 
 use crate::exit;
+use crate::image::passphrase;
 use crate::shared::report::{self, ReportArgs};
-use crate::shared::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
-use crate::shared::{duration, interrupt, output, process};
+use crate::shared::servers::{OUTAGE_TIMEOUT, Target, TargetArgs, in_test_run};
+use crate::shared::{duration, files, interrupt, output, process};
 
-/// How long local nodes may take to form a cluster.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Default number of clients for a closed loop.
 const CLIENTS_CLOSED: u32 = 20;
 /// Default number of requests per client in a closed loop.
@@ -35,10 +33,6 @@ const REQUESTS: u64 = 200;
 const CLIENTS_OPEN: u32 = 256;
 /// Each client is a thread. Beyond this limit, the load generator becomes the bottleneck.
 const CLIENTS_MAX: u32 = 10_000;
-/// How long a node that runs may take for a request. That outlasts the wait in its queue.
-const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
-/// Requests leave a node that is silent for this long. TCP resends a lost connection request after a second.
-const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 /// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
 const RESERVED_FDS: u64 = 128;
 
@@ -57,7 +51,7 @@ const TEST_DATA: &str = "Test data options";
 /// A failed request is retried on another node with the same id, and its latency includes all
 /// attempts. Ctrl-C stops the run and prints a partial report.
 ///
-/// The covers, the secret files and the passphrase are test data: every member gets them, so use
+/// The cover, the secret file and the passphrase are test data: every member gets them, so use
 /// nothing private. If the nodes use --tokens, this command needs TLS or --servers.
 ///
 /// All records are test records: they stay out of listings and backups, and are deleted afterwards.
@@ -69,8 +63,8 @@ const TEST_DATA: &str = "Test data options";
 #[command(after_long_help = "Examples:
   stegcluster bench --clients 20 --reqs 200
   stegcluster bench --local 3 --reqs 50 --report run.html
-  stegcluster bench --rate 500 --duration 60s --warm-up 5s --report run.html
-  stegcluster bench --mode embed=70,extract=30 --cover photos/ --verify")]
+  stegcluster bench --rate 500 --duration 60s --report run.html
+  stegcluster bench --mode roundtrip --cover photo.jpg")]
 #[command(mut_arg("servers", |arg| arg.visible_alias("server-list")))]
 pub struct BenchArgs {
     #[command(flatten)]
@@ -86,47 +80,33 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
     #[arg(help_heading = LOAD, hide_short_help = true)]
     rate: Option<f64>,
-    /// Duration of the run, excluding warm-up, such as 30s or 5m
+    /// Duration of the run, such as 30s or 5m
     #[arg(long, value_name = "TIME", value_parser = duration::parse_nonzero)]
     duration: Option<Duration>,
-    /// Warm-up time, such as 2s; excluded from the results
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0s")]
+    /// Request type: embed, extract, roundtrip or commit
+    #[arg(long, value_name = "MODE", default_value_t = LoadMode::Embed)]
     #[arg(help_heading = LOAD, hide_short_help = true)]
-    warm_up: Duration,
-    /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
-    #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
-    #[arg(help_heading = LOAD, hide_short_help = true)]
-    mode: RequestMix,
+    mode: LoadMode,
     /// Do not retry; count every rejection or timeout as a failure
     #[arg(long, help_heading = LOAD, hide_short_help = true)]
     no_retry: bool,
-    /// Verify each result by reading it back from another node; excluded from latency
-    #[arg(long, help_heading = LOAD, hide_short_help = true)]
-    verify: bool,
-    /// Cover image, or a directory of cover images. Every member gets these test data [default: the node's default cover]
-    #[arg(long, value_name = "PATH", help_heading = TEST_DATA, hide_short_help = true)]
-    cover: Vec<PathBuf>,
-    /// File to embed, or a directory of files. Every member gets these test data [default: random bytes]
-    #[arg(long, value_name = "PATH", conflicts_with = "secret_bytes")]
+    /// Cover image. Every member gets these test data [default: the node's default cover]
+    #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
+    cover: Option<PathBuf>,
+    /// File to embed. Every member gets these test data [default: random bytes]
+    #[arg(long, value_name = "FILE", conflicts_with = "secret_bytes")]
     #[arg(help_heading = TEST_DATA, hide_short_help = true)]
-    secret: Vec<PathBuf>,
+    secret: Option<PathBuf>,
     /// Size of each random secret
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = Secret::BYTES_DEFAULT)]
     #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     secret_bytes: usize,
     /// Steganography method: lsb, adaptive or jpeg [default: chosen by the node]
     #[arg(long, value_name = "METHOD", help_heading = TEST_DATA, hide_short_help = true)]
     method: Option<Method>,
-    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
-    #[arg(long, value_name = "N", help_heading = TEST_DATA, hide_short_help = true)]
-    bits: Option<u8>,
     /// Encrypt with the test passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
     passphrase_file: Option<PathBuf>,
-    /// Seed for the random secrets
-    #[arg(long, value_name = "SEED", default_value_t = 0)]
-    #[arg(help_heading = TEST_DATA, hide_short_help = true)]
-    seed: u64,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -166,9 +146,8 @@ struct Measurement {
 
 fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measurement> {
     let plan = plan(args)?;
-    // Keep `target` until the load is over: dropping it stops the local nodes.
-    let mut target = match args.target.local {
-        Some(nodes) => args.target.start_local(nodes, &interrupt.graceful)?,
+    let target = match args.target.local {
+        Some(nodes) => args.target.start_local(nodes, interrupt)?,
         None => {
             let cluster = args.target.servers.cluster()?;
             cluster.status()?;
@@ -183,29 +162,20 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
                 };
                 output::eprint(&format!("{} {cause}, and gets no load", node.id));
             }
-            DrillTarget::Remote(cluster.members(), None)
+            Target { servers: cluster.members(), fleet: None }
         }
     };
-    ensure_fd_limit(&plan, target.servers().len())?;
-    if let DrillTarget::Local(fleet) = &mut target {
-        output::progress("waiting for the local nodes to form a cluster");
-        fleet.wait_formed(BOOTSTRAP_TIMEOUT, &interrupt.graceful)?;
-    }
+    ensure_fd_limit(&plan, target.servers.len())?;
     let attempts_max = if args.no_retry { 1 } else { u32::MAX };
     let policy = RetryPolicy {
         attempts_max,
         outage_timeout: Some(OUTAGE_TIMEOUT),
-        total_timeout: ATTEMPT_TIMEOUT,
         ..RetryPolicy::default()
     };
-    let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
     let run = TestRun::generate();
-    let client = client
-        .waiting_for_work(ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
-        .with_test_run(&run);
-    in_test_run(&run, &mut target, |_| {
-        send_load(&client, &plan, interrupt, args.target.local.is_some())
-    })
+    let client =
+        load::client(target.servers.clone(), policy, interrupt.forced.clone()).with_test_run(&run);
+    in_test_run(&run, &target, || send_load(&client, &plan, interrupt, target.fleet.is_some()))
 }
 
 fn send_load(
@@ -220,14 +190,19 @@ fn send_load(
         "no server sent its status: {}",
         client.servers()
     );
-    let total = plan.requests.map(|each| each.saturating_mul(plan.clients as u64));
-    let meter = LoadMeter::start();
+    let total = match plan.pacing {
+        Pacing::Closed { requests_max, .. } => {
+            requests_max.map(|each| each.saturating_mul(plan.clients as u64))
+        }
+        Pacing::Open { .. } => None,
+    };
+    let meter = LoadMeter::default();
     let done = StopSignal::new();
     let (monitor, totals) = std::thread::scope(|scope| -> Result<_, LoadError> {
         let guard = done.drop_guard();
-        let watcher = scope.spawn(|| monitor.watch(client, &meter, &done));
+        let watcher = scope.spawn(|| monitor.watch(client, &done));
         scope.spawn(|| progress::show(&meter, total, &done));
-        generator::run(client, plan, &interrupt.graceful, &meter)?;
+        load::run(client, plan, &interrupt.graceful, &meter)?;
         let totals = meter.totals();
         drop(guard);
         Ok((watcher.join().expect("the monitor does not panic"), totals))
@@ -241,18 +216,35 @@ fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
     let default = if args.rate.is_some() { CLIENTS_OPEN } else { CLIENTS_CLOSED };
     let clients = args.clients.unwrap_or(default) as usize;
     let default = args.duration.is_none().then_some(REQUESTS);
-    Ok(LoadPlan {
-        mix: args.mode.clone(),
-        clients,
-        requests: args.reqs.or(default),
-        duration: args.duration,
-        warm_up: args.warm_up,
-        rate_rps: args.rate,
-        verify: args.verify,
-        secret_bytes: args.secret_bytes,
-        corpus: files::load_corpus(args)?,
-        seed: args.seed,
-    })
+    let pacing = match (args.rate, args.duration) {
+        (Some(rate_rps), Some(duration)) => Pacing::Open { rate_rps, duration },
+        (_, duration_max) => Pacing::Closed {
+            requests_max: args.reqs.or(default),
+            duration_max,
+            interval: Duration::ZERO,
+        },
+    };
+    Ok(LoadPlan { mode: args.mode, clients, pacing, data: read_test_data(args)? })
+}
+
+fn read_test_data(args: &BenchArgs) -> anyhow::Result<TestData> {
+    files::check_stdin(&[
+        ("the passphrase", args.passphrase_file.as_slice()),
+        ("the cover", args.cover.as_slice()),
+        ("the secret", args.secret.as_slice()),
+    ])?;
+    let passphrase = args.passphrase_file.as_deref().map(passphrase::read).transpose()?;
+    let cover = args.cover.as_deref().map(|path| files::read_image(path, FILES_BYTES_MAX));
+    let cover = cover.transpose().context("--cover")?;
+    let secret = match &args.secret {
+        Some(path) => Secret::File(files::read(path, FILES_BYTES_MAX).context("--secret")?),
+        None => Secret::Random { bytes: args.secret_bytes },
+    };
+    let bytes = secret.size().saturating_add(cover.as_ref().map_or(0, Vec::len));
+    files::check_size(bytes as u64, FILES_BYTES_MAX)
+        .context("the cover and the secret together")?;
+    let passphrase = passphrase.map(|passphrase| passphrase.as_str().to_owned());
+    Ok(TestData { cover, secret, passphrase, method: args.method })
 }
 
 /// Raises the open file limit, and fails if it is still too low for `plan`.
@@ -290,11 +282,15 @@ mod tests {
     fn a_closed_loop_has_requests_or_a_duration_or_both() {
         let plan_for = |line: &str| plan(&parse(line).unwrap()).unwrap();
         let plain = plan_for("");
-        assert_eq!((plain.clients, plain.requests, plain.duration), (20, Some(200), None));
-        let timed = plan_for("--duration 30s --warm-up 2s");
-        assert_eq!((timed.requests, timed.duration), (None, Some(Duration::from_secs(30))));
-        assert_eq!(timed.warm_up, Duration::from_secs(2));
-        assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
+        let closed = |requests_max, duration_max| Pacing::Closed {
+            requests_max,
+            duration_max,
+            interval: Duration::ZERO,
+        };
+        assert_eq!((plain.clients, plain.pacing), (20, closed(Some(200), None)));
+        let duration = Some(Duration::from_secs(30));
+        assert_eq!(plan_for("--duration 30s").pacing, closed(None, duration));
+        assert_eq!(plan_for("--duration 30s --reqs 7").pacing, closed(Some(7), duration));
     }
 
     #[test]
@@ -310,7 +306,8 @@ mod tests {
     #[test]
     fn an_open_loop_has_a_rate_and_a_duration() {
         let open = plan(&parse("--rate 500 --duration 1m").unwrap()).unwrap();
-        assert_eq!((open.rate_rps, open.clients, open.requests), (Some(500.0), 256, None));
+        let pacing = Pacing::Open { rate_rps: 500.0, duration: Duration::from_secs(60) };
+        assert_eq!((open.pacing, open.clients), (pacing, 256));
         for (line, reason) in [
             ("--rate 500", "--duration"),
             ("--rate 0 --duration 1s", "requests a second"),
@@ -320,7 +317,7 @@ mod tests {
             ("--duration 5", "its unit"),
             ("--report run.png", "a report is a web page"),
             ("--clients 0", "1..=10000"),
-            ("--mode embed=1,embed=2", "given twice"),
+            ("--mode flood", "the modes are embed"),
             ("--secret x --secret-bytes 9", "cannot be used with"),
         ] {
             let error = parse(line).unwrap_err();

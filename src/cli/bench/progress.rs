@@ -22,9 +22,6 @@ pub(super) fn show(meter: &LoadMeter, total: Option<u64>, stop: &StopSignal) {
 }
 
 fn message(live: &LiveStats, total: Option<u64>) -> String {
-    if live.elapsed.is_zero() {
-        return "warming up".to_owned();
-    }
     let failed = live.failed;
     let done = live.ok + failed;
     let of_total = total.map(|total| format!(" of {total}")).unwrap_or_default();
@@ -59,6 +56,5 @@ mod tests {
         );
         let first = LiveStats { last: None, ..live };
         assert_eq!(message(&first, Some(200_000)), "3 s: 101233 of 200000 done, 1234 failed");
-        assert_eq!(message(&LiveStats::default(), None), "warming up");
     }
 }

@@ -1,13 +1,11 @@
 //! Renders a report as text.
 
-use std::collections::BTreeMap;
-
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::histogram::Percentiles;
 use stegcluster_ops::load::meter::RequestCounts;
-use stegcluster_ops::load::report::GroupReport;
+use stegcluster_ops::load::report::NodeReport;
 
 use crate::shared::output::table;
 
@@ -19,8 +17,7 @@ const LEADER_CHANGES_MAX: usize = 10;
 
 pub(super) fn render(report: &BenchReport) -> String {
     let mut text = header(report);
-    let RequestCounts { ok, no_record, failed, unknown, retried, verified, mismatched } =
-        report.counts;
+    let RequestCounts { ok, no_record, failed, unknown, retried } = report.counts;
     let percent = report.error_rate * 100.0;
     text += &format!(
         "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
@@ -28,9 +25,6 @@ pub(super) fn render(report: &BenchReport) -> String {
     if no_record > 0 {
         let embeds = counted(no_record, "embed");
         text += &format!("{embeds} made no record, because the node had no quorum\n");
-    }
-    if verified + mismatched > 0 {
-        text += &format!("read back and compared: {verified} right, {mismatched} wrong\n");
     }
     text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
     text += &open_loop(report);
@@ -49,17 +43,14 @@ pub(super) fn render(report: &BenchReport) -> String {
         }
         text += "\n";
     }
-    if report.by_mode.len() > 1 {
-        text += &format!("\n{}", breakdown("MODE", &report.by_mode));
-    }
-    text += &format!("\n{}", breakdown("NODE", &report.per_node));
+    text += &format!("\n{}", nodes(report));
     for (failure, times) in &report.failures {
         text += &format!("failed {times} times: {failure}\n");
     }
     text
 }
 
-/// Describes the workload: loop type, request mix and number of clients.
+/// Describes the workload: loop type, kind of request and number of clients.
 fn title(report: &BenchReport) -> String {
     let mode = &report.mode;
     let clients = counted(report.clients, "client");
@@ -117,8 +108,8 @@ fn open_loop(report: &BenchReport) -> String {
     text
 }
 
-fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
-    let row = |(name, part): (&String, &GroupReport)| {
+fn nodes(report: &BenchReport) -> String {
+    let row = |(name, part): (&String, &NodeReport)| {
         let latency = &part.latency_ms;
         let ok = part.ok.to_string();
         let failed = part.failed.to_string();
@@ -131,8 +122,8 @@ fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
             format_ms(latency.max),
         ]
     };
-    let rows: Vec<Vec<String>> = all.iter().map(row).collect();
-    table(&[header, "OK", "FAILED", "P50", "P99", "MAX"], &rows)
+    let rows: Vec<Vec<String>> = report.per_node.iter().map(row).collect();
+    table(&["NODE", "OK", "FAILED", "P50", "P99", "MAX"], &rows)
 }
 
 #[cfg(test)]
@@ -155,12 +146,8 @@ mod tests {
             BenchReport { mode: "embed".into(), clients: 20, latency_ms, ..Default::default() };
         let text = render(&closed);
         assert!(text.starts_with("closed loop: embed by 20 clients; latency from when"), "{text}");
-        let mut verified = closed.clone();
-        verified.counts.verified = 60;
-        assert!(render(&verified).contains("read back and compared: 60 right, 0 wrong"));
         assert!(text.contains("was sent\n") && !text.contains("service time ms"), "{text}");
         let open = BenchReport {
-            mode: "embed=70,extract=30".into(),
             rate_rps: Some(500.0),
             service_ms: Some(latency_ms),
             send_delay_ms: Some(latency_ms),

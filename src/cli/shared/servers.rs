@@ -11,11 +11,10 @@ use stegcluster_config::Layer;
 use stegcluster_config::nodes::client_addresses;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
-    Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
+    Client, ClientError, Interrupt, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, TestRun,
     Token, WORK_TIMEOUTS,
 };
 use stegcluster_ops::discovery::{Cluster, SeedServers};
-use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
@@ -32,6 +31,9 @@ pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long to retry an image after its first failure. A busy node rejects it only after its queue's timeout.
 const IMAGE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long temporary nodes may take to form a cluster.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The heading of the flags for temporary nodes.
 const LOCAL_NODES: &str = "Local node options";
@@ -264,41 +266,41 @@ pub struct TargetArgs {
     /// Start this many temporary nodes on this machine, instead of using the cluster
     #[arg(long, value_name = "N", conflicts_with_all = ["servers", "config"])]
     pub local: Option<usize>,
-    /// Enable TLS on the local nodes, with temporary certificates
-    #[arg(long, help_heading = LOCAL_NODES, hide_short_help = true)]
-    tls: bool,
     /// Keep the data and logs of the local nodes, and print their directory
     #[arg(long, help_heading = LOCAL_NODES, hide_short_help = true)]
     keep: bool,
 }
 
 impl TargetArgs {
-    /// Starts `nodes` temporary nodes. They may not have formed a cluster yet.
+    /// Starts `nodes` temporary nodes. Returns once they have formed a cluster.
     ///
     /// # Errors
     /// The nodes could not be started.
-    pub fn start_local(&self, nodes: usize, stop: &StopSignal) -> anyhow::Result<DrillTarget> {
-        let mut fleet = Fleet::new(FleetConfig { tls: self.tls, ..FleetConfig::new(nodes) }, stop)?;
+    pub fn start_local(&self, nodes: usize, interrupt: &Interrupt) -> anyhow::Result<Target> {
+        let mut fleet = Fleet::new(FleetConfig::new(nodes), &interrupt.forced)?;
         if self.keep {
             fleet.keep_dir();
             output::eprint(&format!("the local nodes write to {}", fleet.dir().escaped()));
         }
         fleet.start_all()?;
-        Ok(DrillTarget::Local(Box::new(fleet)))
+        fleet.wait_formed(BOOTSTRAP_TIMEOUT, &interrupt.graceful)?;
+        Ok(Target { servers: fleet.admin_servers(), fleet: Some(fleet) })
     }
 }
 
+/// The nodes that a benchmark or drill runs on.
+pub struct Target {
+    pub servers: Servers,
+    /// The processes of temporary nodes. Dropping the fleet stops them.
+    pub fleet: Option<Fleet>,
+}
+
 /// Calls `work`, and then deletes the records of `run`. Prints a note if the deletion fails.
-pub fn in_test_run<T>(
-    run: &TestRun,
-    target: &mut DrillTarget,
-    work: impl FnOnce(&mut DrillTarget) -> T,
-) -> T {
-    let servers = target.servers().clone();
-    let result = run.renew_during(&servers, || work(target));
+pub fn in_test_run<T>(run: &TestRun, target: &Target, work: impl FnOnce() -> T) -> T {
+    let result = run.renew_during(&target.servers, work);
     // Temporary nodes are deleted anyway, or are kept as evidence.
-    if let DrillTarget::Remote(..) = target
-        && let Err(error) = run.end(&servers)
+    if target.fleet.is_none()
+        && let Err(error) = run.end(&target.servers)
         // Without a quorum, that is no news: the cluster later deletes old test records by itself.
         && !error.suggests_no_quorum()
     {

@@ -88,6 +88,18 @@ pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> 
 }
 
 impl ClientError {
+    /// Returns the URL of the server that has failed, if it was a single one.
+    pub(crate) fn server(&self) -> Option<&str> {
+        match self {
+            Self::NotSent { server, .. }
+            | Self::Untrusted { server, .. }
+            | Self::NoResponse { server, .. }
+            | Self::Rejected { server, .. }
+            | Self::BadResponse { server, .. } => Some(server),
+            Self::NoQuorum { .. } | Self::Stopped => None,
+        }
+    }
+
     /// Returns true if no connection was established in time.
     pub(crate) fn is_connect_timeout(&self) -> bool {
         matches!(self, Self::NotSent { cause: TransportError::ConnectTimeout, .. })

@@ -1,5 +1,5 @@
-//! Saves the artifacts of a failed drill: the history, every node's ledger, the report with its
-//! seed, and the logs of local nodes.
+//! Saves the evidence of a failed drill: the history, every node's ledger, the report, and the logs of
+//! temporary nodes.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -8,19 +8,20 @@ use serde::Serialize;
 use serde_json::json;
 use stegcluster_platform::clock;
 
-use super::{DrillRun, DrillTarget};
+use super::DrillRun;
+use crate::fleet::Fleet;
 
-/// Writes the artifacts to a new directory in `parent` and returns its path. The data of local
+/// Writes the evidence to a new directory in `parent` and returns its path. The data of local
 /// nodes is kept in place, at the path in `nodes-dir.txt`.
 ///
 /// # Errors
 /// The directory cannot be written.
-pub fn save(parent: &Path, run: &DrillRun, target: &mut DrillTarget) -> io::Result<PathBuf> {
-    if let DrillTarget::Local(fleet) = target {
-        // Keep the nodes' data even if writing the artifacts fails.
+pub fn save(parent: &Path, run: &DrillRun, mut fleet: Option<&mut Fleet>) -> io::Result<PathBuf> {
+    if let Some(fleet) = &mut fleet {
+        // Keep the nodes' data even if writing the evidence fails.
         fleet.keep_dir();
     }
-    let name = format!("stegcluster-drill-{}-{}", run.report.seed, clock::unix_ms());
+    let name = format!("stegcluster-drill-{}", clock::unix_ms());
     let dir = parent.join(name);
     std::fs::create_dir_all(&dir)?;
     write_jsonl(&dir.join("history.jsonl"), run.operations.iter())?;
@@ -30,7 +31,7 @@ pub fn save(parent: &Path, run: &DrillRun, target: &mut DrillTarget) -> io::Resu
     }
     let report = serde_json::to_vec_pretty(&run.report)?;
     std::fs::write(dir.join("report.json"), report)?;
-    if let DrillTarget::Local(fleet) = target {
+    if let Some(fleet) = fleet {
         for index in 0..fleet.len() {
             let log = format!("{}.log", fleet.name(index));
             std::fs::copy(fleet.dir().join(&log), dir.join(&log))?;

@@ -2,20 +2,39 @@
 
 use std::time::Duration;
 
-use rand::RngExt as _;
-use stegcluster_api::admin::Direction;
-use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_api::ident::Term;
+use stegcluster_api::admin::{FailRequest, FaultAction, TransferRequest};
+use stegcluster_api::cluster::{ClusterStatus, Role};
+use stegcluster_api::failover::Timeline;
+use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_platform::clock::{self, Instant};
 
-use super::Result;
 use super::faults::FaultKind;
-use super::iteration::{Drill, Iteration, IterationOutcome, Recovery};
+use super::iteration::{Drill, IterationOutcome, Recovery, STATUS_TIMEOUT};
 use super::probe::{Acks, WriteProbe};
-use crate::client::{Servers, shows_new_leader};
+use super::timeline::IterationReport;
+use super::{DrillError, Result};
+use crate::client::{
+    Client, ClientError, RetryPolicy, Server, Servers, StopSignal, shows_new_leader,
+};
 use crate::fleet::poll_until;
+use crate::measurement::Measurement;
 
-const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The survivors are asked in turn for the new leader, so a silent one delays the others.
+const SUCCESSOR_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// An isolation expires after this time, in case the drill is killed.
+const ISOLATION_MS_MAX: u64 = 60_000;
+/// Minimum time that the load runs after a failover.
+const COOL_DOWN: Duration = Duration::from_millis(150);
+/// How long a node may take to record that it has caught up, after its status has shown that. This must
+/// allow several fetches of the histories, whose requests may wait behind images. Tuned on the simulated hotspot.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The leader that a fault hits.
+struct Victim {
+    name: NodeName,
+    server: Server,
+    term: u64,
+}
 
 impl Drill<'_> {
     /// Injects a fault into the leader in `status`, and measures the failover.
@@ -24,39 +43,43 @@ impl Drill<'_> {
         kind: FaultKind,
         status: &ClusterStatus,
     ) -> Result<IterationOutcome> {
-        let mut iteration = self.begin(kind, status)?;
-        let leader = iteration.old_leader.clone();
-        let client = &self.client.clone();
-        let victim = client.servers().nth(leader.index);
+        let victim = self.leader(status)?;
+        let counts_before = self.history.counts();
+        let client = &self.client;
         // A single-node cluster has no survivors. `filter` then falls back to the failed node,
         // which is re-elected after its restart.
-        let survivors = client.servers().filter(|server| server != victim);
-        let direction = if self.rng.random() { Direction::Out } else { Direction::In };
+        let survivors = client.servers().filter(|server| *server != victim.server);
         let stop = &self.interrupt.forced;
-        let isolated = kind.is_partition().then_some(victim);
+        let isolated = if kind == FaultKind::Isolate { Some(&victim.server) } else { None };
         let probe =
             WriteProbe { client, history: self.history, servers: &survivors, isolated, stop };
         let acks = Acks::default();
+        let mut requested = clock::now();
+        let mut successor = None;
         let recovery = probe.during(&acks, || -> Result<Recovery> {
-            let requested = clock::now();
-            let at = self.target.inject(client, &leader, kind, direction, self.plan)?;
-            iteration.add_fault(&leader, requested, at);
+            requested = clock::now();
+            self.inject(kind, &victim).map_err(DrillError::Fault)?;
             let deadline = clock::now() + self.plan.failover_timeout;
-            let recovery = if !self.await_successor(&mut iteration, &survivors, deadline) {
-                Recovery::NoLeader
-            } else if acks.await_next(deadline, stop) {
+            successor = self.await_successor(&victim, &survivors, deadline);
+            let has_resumed = successor.is_some() && acks.await_next(deadline, stop);
+            if has_resumed {
                 self.await_load();
-                Recovery::Complete
-            } else {
-                Recovery::NoWrite
-            };
-            self.target.heal(client, &leader, kind, requested)?;
-            if recovery != Recovery::Complete {
-                return Ok(recovery);
             }
+            if kind == FaultKind::Isolate {
+                // A new client works even after a second Ctrl-C.
+                let client = Client::new(
+                    client.servers().clone(),
+                    RetryPolicy::default(),
+                    StopSignal::new(),
+                );
+                client.restore(&victim.name, &victim.server).map_err(DrillError::Fault)?;
+            }
+            let Some(ClusterStatus { term, .. }) = successor else { return Ok(Recovery::NoLeader) };
+            let exits = matches!(kind, FaultKind::Crash | FaultKind::Term);
             // The probe goes on, because the old leader's return may pause the writes too.
-            let exited = kind.cause().ends_process().then_some(requested);
-            Ok(if !self.await_return(victim, iteration.term, exited) {
+            Ok(if !has_resumed {
+                Recovery::NoWrite
+            } else if !self.await_return(&victim.server, term, exits.then_some(requested)) {
                 Recovery::NoReturn
             } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
                 Recovery::Complete
@@ -64,26 +87,158 @@ impl Drill<'_> {
                 Recovery::NoWrite
             })
         })?;
-        Ok(self.finish(iteration, &acks, recovery))
+
+        let counts = self.history.counts();
+        let timeline = self.await_timeline(victim.term, &acks, recovery);
+        // The fault began some time after its request.
+        let delay_ms =
+            timeline.as_ref().map_or(0.0, |it| it.origin_ms - self.collector.ms(requested));
+        let report = IterationReport {
+            fault: kind.as_str(),
+            t_s: self.history.since_start(requested).as_secs_f64() + delay_ms / 1e3,
+            old_leader: victim.name.to_string(),
+            new_leader: successor.as_ref().and_then(|it| Some(it.leader_id.as_ref()?.to_string())),
+            term: successor.map_or(victim.term, |it| it.term),
+            measurement: Measurement(timeline),
+            ok: counts.ok - counts_before.ok,
+            failed: counts.failed - counts_before.failed,
+            unknown: counts.unknown - counts_before.unknown,
+        };
+        Ok(IterationOutcome { report, recovery })
     }
 
-    /// Waits until one of the `survivors` shows a new leader, and notes it in `iteration`. Returns false if
-    /// none does by `deadline`.
+    /// Returns the leader that `status` shows. Finds its server by name, because addresses have aliases.
+    fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
+        let name = status.leader_id.clone();
+        let name = name.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
+        let is_leader = |it: &ClusterStatus| it.node.as_ref() == Some(&name);
+        match self.poll_statuses().iter().position(|it| it.as_ref().is_some_and(is_leader)) {
+            Some(index) => Ok(Victim {
+                name,
+                server: self.client.servers().nth(index).clone(),
+                term: status.term,
+            }),
+            None => {
+                Err(DrillError::NotReady(format!("the leader {name} is not in the server list")))
+            }
+        }
+    }
+
+    /// Requests the fault. Each but an isolation ends by itself.
+    fn inject(&self, kind: FaultKind, victim: &Victim) -> Result<(), ClientError> {
+        let restart_after_ms = self.plan.downtime.map(|time| time.as_millis() as u64);
+        let exit = |action| FailRequest { restart_after_ms, ..FailRequest::new(action) };
+        let lasting =
+            |action, ms| FailRequest { duration_ms: Some(ms), ..FailRequest::new(action) };
+        let request = match kind {
+            FaultKind::Crash => exit(FaultAction::Crash),
+            FaultKind::Term => exit(FaultAction::Term),
+            FaultKind::Freeze => lasting(FaultAction::Freeze, self.plan.freeze.as_millis() as u64),
+            FaultKind::Isolate => lasting(FaultAction::Isolate, ISOLATION_MS_MAX),
+            FaultKind::Transfer => {
+                return self.client.transfer(&TransferRequest::default()).map(drop);
+            }
+        };
+        match self.client.fail(&victim.name, &victim.server, request) {
+            // The node may fail before its response arrives. A node that forwards the request then
+            // returns 503.
+            Ok(_)
+            | Err(ClientError::NoResponse { .. } | ClientError::Rejected { status: 503, .. }) => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the first status of the `survivors` that shows a new leader, or `None` at `deadline`.
     fn await_successor(
         &self,
-        iteration: &mut Iteration,
+        victim: &Victim,
         survivors: &Servers,
         deadline: Instant,
-    ) -> bool {
-        let old_leader = iteration.old_leader.name.as_str();
-        let old_term = Term(iteration.old_term);
+    ) -> Option<ClusterStatus> {
         // Asking one at a time takes little from the election, which the nodes time themselves.
         let mut turns = survivors.iter().cycle();
-        let status = poll_until(deadline, &self.interrupt.forced, || {
-            let status = self.client.status(turns.next()?, STATUS_TIMEOUT).ok()?;
+        poll_until(deadline, &self.interrupt.forced, || {
+            let status = self.client.status(turns.next()?, SUCCESSOR_STATUS_TIMEOUT).ok()?;
             self.leaders.record_status(&status);
-            shows_new_leader(&status, old_leader, old_term).then_some(status)
-        });
-        status.inspect(|status| iteration.note_leader(status)).is_some()
+            shows_new_leader(&status, victim.name.as_str(), Term(victim.term)).then_some(status)
+        })
     }
+
+    /// Waits until writes of the load succeed again.
+    fn await_load(&self) {
+        let deadline = clock::now() + self.plan.failover_timeout;
+        let ok_before = self.history.counts().ok;
+        self.interrupt.forced.wait(COOL_DOWN);
+        let resumed =
+            || (self.plan.clients == 0 || self.history.counts().ok > ok_before).then_some(());
+        poll_until(deadline, &self.interrupt.graceful, resumed);
+    }
+
+    /// Waits until `victim` has caught up with a leader of `term` or later. Returns false on timeout. If
+    /// `exited` is set, only a process that started after that time counts.
+    fn await_return(&self, victim: &Server, term: u64, exited: Option<Instant>) -> bool {
+        let mut commit_index = None;
+        let has_returned = || {
+            let status = self.client.status(victim, STATUS_TIMEOUT).ok()?;
+            let uptime_s = status.own()?.uptime_s;
+            if exited.is_some_and(|exited| uptime_s > exited.elapsed().as_secs_f64()) {
+                return None;
+            }
+            commit_index = commit_index.or_else(|| self.leader_commit(term));
+            is_caught_up(&status, term, commit_index?).then_some(())
+        };
+        poll_until(clock::now() + self.plan.rejoin_timeout, &self.interrupt.forced, has_returned)
+            .is_some()
+    }
+
+    /// Returns the commit index that the leader of `term` or a later term reports for itself.
+    fn leader_commit(&self, term: u64) -> Option<u64> {
+        let commit = |status: &ClusterStatus| {
+            let is_leader = status.leader_id == status.node && status.term >= term;
+            is_leader.then_some((status.term, status.own()?.commit))
+        };
+        let statuses = self.poll_statuses();
+        statuses.iter().flatten().filter_map(commit).max().map(|(_, commit)| commit)
+    }
+
+    /// Fetches the nodes' histories until they show as much as the drill has seen, for a limited time.
+    fn await_timeline(
+        &mut self,
+        old_term: u64,
+        acks: &Acks,
+        recovery: Recovery,
+    ) -> Option<Timeline> {
+        let acks_ms: Vec<f64> = match recovery {
+            Recovery::NoLeader => return None,
+            // Unless writes have resumed, the pause has no end.
+            Recovery::NoWrite => Vec::new(),
+            Recovery::NoReturn | Recovery::Complete => {
+                acks.times().into_iter().map(|at| self.collector.ms(at)).collect()
+            }
+        };
+        let mut timeline = None;
+        poll_until(clock::now() + HISTORY_TIMEOUT, &self.interrupt.forced, || {
+            self.collector.collect(&self.client, old_term);
+            self.leaders.record_histories(self.collector.histories());
+            timeline = Timeline::with_probe(old_term, self.collector.histories(), &acks_ms);
+            let has_return = timeline.as_ref()?.times.caught_up_ms.is_some();
+            (has_return || recovery != Recovery::Complete).then_some(())
+        });
+        timeline
+    }
+}
+
+/// Returns true if the node that sent `status` has applied the log up to `commit_index`, and either
+/// follows a leader of `term` or later, or is that leader itself.
+fn is_caught_up(status: &ClusterStatus, term: u64, commit_index: u64) -> bool {
+    let is_settled = |role| match role {
+        Role::Follower | Role::Learner => true,
+        Role::Leader => status.leader_id == status.node,
+        Role::Candidate | Role::Unknown => false,
+    };
+    status.leader_id.is_some()
+        && status.term >= term
+        && status.own().is_some_and(|own| is_settled(own.role) && own.applied >= commit_index)
 }

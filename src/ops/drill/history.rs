@@ -4,13 +4,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::seq::IteratorRandom as _;
 use serde::Serialize;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::ledger_check::AckedWrite;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::Digest;
 
+use crate::load::meter::RequestCounts;
 use crate::load::series::{TimeBucket, TimeSeries};
+use crate::load::{Outcome, Sample, SampleSink};
 
 /// Number of recent ids that readers pick from. Small, so that new records are read often.
 const RECENT_MAX: usize = 24;
@@ -59,11 +62,17 @@ pub enum OpResult {
     Unknown { cause: String },
 }
 
+impl OpResult {
+    pub(super) fn failed(cause: String, is_unknown: bool) -> Self {
+        if is_unknown { Self::Unknown { cause } } else { Self::Failed { cause } }
+    }
+}
+
 /// One operation of one client.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Operation {
     pub role: ClientRole,
-    /// Index of the server used. `None` for a failed load write, which may have tried several.
+    /// Index of the server that got the last attempt, if that is known.
     pub server: Option<usize>,
     pub kind: OpKind,
     pub id: RecordId,
@@ -109,43 +118,10 @@ fn micros<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok,
     serializer.serialize_u64(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// An in-flight operation.
-#[derive(Debug, Clone)]
-pub(super) struct Invocation {
-    role: ClientRole,
-    kind: OpKind,
-    pub id: RecordId,
-    pub invoked: Instant,
-}
-
-/// Numbers of load writes, by outcome.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct WriteCounts {
-    /// Includes embeds without a record.
-    pub ok: u64,
-    /// Does not include writes of unknown outcome.
-    pub failed: u64,
-    /// Writes that may or may not have taken effect.
-    pub unknown: u64,
-    /// Writes that needed more than one attempt, regardless of outcome.
-    pub retried: u64,
-}
-
-impl WriteCounts {
-    fn count(&mut self, op: &Operation) {
-        self.retried += u64::from(op.attempts > 1);
-        match op.result {
-            OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => self.ok += 1,
-            OpResult::Failed { .. } => self.failed += 1,
-            OpResult::Unknown { .. } => self.unknown += 1,
-        }
-    }
-}
-
 #[derive(Debug, Default)]
 struct HistoryState {
     operations: Vec<Operation>,
-    counts: WriteCounts,
+    counts: RequestCounts,
     recent: VecDeque<RecordId>,
 }
 
@@ -163,59 +139,72 @@ impl Default for History {
 }
 
 impl History {
-    /// Records an invocation. Call this just before sending the request.
-    pub(super) fn invoke(&self, role: ClientRole, kind: OpKind, id: RecordId) -> Invocation {
-        if kind != OpKind::Read {
-            let mut state = self.state.lock();
-            if state.recent.len() == RECENT_MAX {
-                state.recent.pop_front();
-            }
-            state.recent.push_back(id.clone());
-        }
-        Invocation { role, kind, id, invoked: clock::now() }
-    }
-
-    /// Records a completion. Call this just after the response arrives.
-    pub(super) fn complete(
-        &self,
-        op: Invocation,
-        server: Option<usize>,
-        attempts: u32,
-        result: OpResult,
-    ) {
-        let now = clock::now();
-        let since = |at: Instant| at.saturating_duration_since(self.started);
-        let Invocation { role, kind, id, invoked } = op;
-        let invoked = since(invoked);
-        let completed = since(now);
-        let op = Operation { role, server, kind, id, invoked, completed, attempts, result };
+    /// Offers a record to the readers. Call this just before its write is sent.
+    pub(super) fn announce(&self, id: &RecordId) {
         let mut state = self.state.lock();
-        if role == ClientRole::Load {
-            state.counts.count(&op);
+        if state.recent.len() == RECENT_MAX {
+            state.recent.pop_front();
         }
-        state.operations.push(op);
+        state.recent.push_back(id.clone());
     }
 
-    /// Returns one of the newest records. `pick` gets the number of records and returns an index.
-    pub(super) fn recent(&self, pick: impl FnOnce(u64) -> u64) -> Option<RecordId> {
-        let state = self.state.lock();
-        let index = pick(state.recent.len() as u64) as usize;
-        state.recent.get(index).cloned()
+    /// Adds an operation that has just completed.
+    pub(super) fn push(&self, operation: Operation) {
+        self.state.lock().operations.push(operation);
     }
 
-    /// Returns the seconds from the start of the drill until `at`.
-    pub(super) fn seconds_until(&self, at: Instant) -> f64 {
-        at.saturating_duration_since(self.started).as_secs_f64()
+    /// Returns a random one of the newest records.
+    pub(super) fn recent(&self) -> Option<RecordId> {
+        self.state.lock().recent.iter().choose(&mut rand::rng()).cloned()
+    }
+
+    /// Returns the time from the start of the drill until `at`.
+    pub(super) fn since_start(&self, at: Instant) -> Duration {
+        at.saturating_duration_since(self.started)
     }
 
     /// Returns the outcome counts of the load writes so far.
-    pub fn counts(&self) -> WriteCounts {
+    pub fn counts(&self) -> RequestCounts {
         self.state.lock().counts
     }
 
     /// Returns all completed operations, in completion order.
     pub fn operations(&self) -> Vec<Operation> {
         self.state.lock().operations.clone()
+    }
+}
+
+/// Adds the samples of a load to a history.
+pub(super) struct LoadRecorder<'a> {
+    pub history: &'a History,
+    pub kind: OpKind,
+}
+
+impl SampleSink for LoadRecorder<'_> {
+    fn announce(&self, id: &RecordId) {
+        self.history.announce(id);
+    }
+
+    fn record(&self, sample: Sample) {
+        self.history.state.lock().counts.add(&sample);
+        let result = match sample.outcome {
+            Outcome::Failed { cause, is_unknown } => OpResult::failed(cause, is_unknown),
+            Outcome::Committed(digest) => OpResult::Ok { digest },
+            Outcome::Embedded(image) if !sample.no_record => {
+                OpResult::Ok { digest: Digest::sha256(&image) }
+            }
+            Outcome::Embedded(_) | Outcome::Extracted => OpResult::NoRecord,
+        };
+        self.history.push(Operation {
+            role: ClientRole::Load,
+            server: sample.server,
+            kind: self.kind,
+            id: sample.id,
+            invoked: self.history.since_start(sample.sent),
+            completed: self.history.since_start(sample.completed),
+            attempts: sample.attempts,
+            result,
+        });
     }
 }
 
@@ -240,22 +229,27 @@ mod tests {
         let history = History::default();
         let id = |text: &str| text.parse::<RecordId>().unwrap();
         let digest = Digest::sha256(b"x");
-        let ok = OpResult::Ok { digest };
-        for (role, name, attempts, result) in [
-            (ClientRole::Load, "a", 2, ok.clone()),
-            (ClientRole::Load, "b", 1, OpResult::Unknown { cause: "reset".into() }),
-            (ClientRole::Load, "solo", 1, OpResult::NoRecord),
-            (ClientRole::Probe, "c", 1, ok.clone()),
-            (ClientRole::Probe, "d", 1, OpResult::Failed { cause: "no".into() }),
+        let recorder = LoadRecorder { history: &history, kind: OpKind::Embed };
+        let embedded = || Outcome::Embedded(b"x".to_vec());
+        for (name, attempts, outcome) in [
+            ("a", 2, embedded()),
+            ("b", 1, Outcome::Failed { cause: "reset".into(), is_unknown: true }),
+            ("solo", 1, embedded()),
         ] {
-            let op = history.invoke(role, OpKind::Commit, id(name));
-            history.complete(op, Some(0), attempts, result);
+            let no_record = name == "solo";
+            recorder.record(Sample { attempts, outcome, no_record, ..Sample::new(id(name), None) });
         }
-        let counts = history.counts();
-        assert_eq!(counts, WriteCounts { ok: 2, failed: 0, unknown: 1, retried: 1 });
+        history.announce(&id("c"));
+        history.push(Operation {
+            role: ClientRole::Probe,
+            id: id("c"),
+            ..history.operations().remove(0)
+        });
+        let counts = RequestCounts { ok: 2, no_record: 1, failed: 1, unknown: 1, retried: 1 };
+        assert_eq!(history.counts(), counts);
         let writes = acked(&history.operations());
         assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));
-        assert_eq!(history.recent(|len| len - 1), Some(id("d")));
+        assert_eq!(history.recent(), Some(id("c")));
         let line = serde_json::to_value(&history.operations()[1]).unwrap();
         assert_eq!((&line["role"], &line["outcome"]), (&"load".into(), &"unknown".into()));
     }

@@ -1,5 +1,5 @@
 //! A Jepsen-style fault drill: runs a workload, injects faults, and checks that no acknowledged
-//! record is lost or duplicated. It uses only the public API and signals to local processes.
+//! record is lost or duplicated. It uses only the public API.
 //!
 //! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the checkers.
 
@@ -11,25 +11,19 @@ mod iteration;
 mod leaders;
 mod ledgers;
 pub mod linearizability;
-mod outage;
 mod plan;
 mod probe;
 pub mod report;
-mod target;
 pub mod timeline;
 mod workload;
 
-use std::time::Duration;
-
 pub use faults::{FaultKind, parse_faults};
 pub use iteration::{IterationOutcome, Recovery};
-pub use plan::{DrillPlan, Slo};
+pub use plan::DrillPlan;
 pub use report::DrillReport;
-pub use target::{DrillTarget, RestartCommand};
 
 use self::history::{History, Operation};
 use self::iteration::Drill;
-use self::leaders::LeaderHistory;
 use self::report::DrillSummary;
 use self::timeline::{IterationReport, Quantiles};
 use self::workload::Workload;
@@ -38,26 +32,20 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ledger_check::{self, LedgerCheck, LedgerDump};
 use stegcluster_platform::clock::{self, millis};
 
-use crate::client::{ClientError, Interrupt, StopSignal};
-use crate::fleet::FleetError;
+use crate::client::{ClientError, Interrupt, RetryPolicy, Servers, StopSignal};
+use crate::load::{self, LoadError};
 
 /// The drill could not run. Safety violations appear in the report instead.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
     #[error(transparent)]
-    Fleet(#[from] FleetError),
+    Load(#[from] LoadError),
     #[error("the cluster is not ready for the drill: {0}")]
     NotReady(String),
     #[error("the ledger could not be read back: {0}")]
     Ledger(String),
     #[error("fault injection failed: {0}")]
     Fault(ClientError),
-    #[error("{0} works only with local nodes: use --local, or leave it out of --faults")]
-    LocalOnly(FaultKind),
-    #[error("--restart-cmd for {node} failed: {cause}")]
-    RestartCommand { node: String, cause: String },
-    #[error("{node} did not stop cleanly within {timeout:?} of SIGTERM")]
-    UncleanStop { node: String, timeout: Duration },
 }
 
 type Result<T, E = DrillError> = std::result::Result<T, E>;
@@ -80,34 +68,34 @@ pub struct DrillRun {
     pub ledgers: Vec<LedgerDump>,
 }
 
-/// Attempt timeout of workload clients in drills where a server may hang. With a longer timeout,
-/// all clients could end up waiting for the hung server.
-const SILENT_FAULT_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Runs the drill until it completes or is interrupted.
 ///
 /// # Errors
 /// See [`DrillError`]. A slow or failed recovery is not an error; it appears in the report.
 pub fn run(
-    target: &mut DrillTarget,
+    servers: &Servers,
     plan: &DrillPlan,
     interrupt: &Interrupt,
     hooks: &ProgressHooks<'_>,
 ) -> Result<DrillRun> {
-    target.check_supported(&plan.faults)?;
-    let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
-    let mut load_client = target.test_client(plan, interrupt);
-    if is_silent {
-        load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
-    }
+    let load_client =
+        load::client(servers.clone(), RetryPolicy::default(), interrupt.forced.clone())
+            .with_test_run(&plan.test_run);
     let started_unix_ms = clock::unix_ms();
     let history = History::default();
-    let leaders = LeaderHistory::default();
-    let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
+    let mut drill = Drill::new(servers, plan, interrupt, &history);
     (hooks.progress)("waiting for the cluster to stabilise");
-    let first_term = drill.await_stable()?;
-    let nodes = drill.nodes().into_iter().map(|node| node.name.to_string()).collect();
-    let members = drill.poll_statuses().into_iter().flatten().flat_map(|status| status.nodes);
+    let timeout = plan.settle_timeout;
+    let Some(ClusterStatus { term: first_term, .. }) =
+        drill.await_leader(timeout, &interrupt.graceful)
+    else {
+        return Err(DrillError::NotReady(format!(
+            "not all nodes follow one leader within {timeout:?}"
+        )));
+    };
+    let statuses: Vec<ClusterStatus> = drill.poll_statuses().into_iter().flatten().collect();
+    let nodes = statuses.iter().filter_map(|it| Some(it.node.as_ref()?.to_string())).collect();
+    let members = statuses.into_iter().flat_map(|status| status.nodes);
     let round_trip_ms = Quantiles::from_samples(members.map(|node| Some(node.link?.srtt_ms))).p50;
     let load_stop = StopSignal::new();
     let on_interrupt = load_stop.clone();
@@ -117,16 +105,20 @@ pub fn run(
     let workload = Workload { client: &load_client, plan, history: &history, stop: &load_stop };
     let mut unfinished = std::thread::scope(|scope| {
         // Stop the load on every exit path, or the scope would never join.
-        let _guard = load_stop.drop_guard();
-        scope.spawn(|| workload.run());
-        drill.iterate(&mut iterations, hooks)
+        let guard = load_stop.drop_guard();
+        let load = scope.spawn(|| workload.run());
+        let unfinished = drill.iterate(&mut iterations, hooks);
+        drop(guard);
+        load.join().expect("the load does not panic")?;
+        unfinished
     })?;
 
     (hooks.progress)("reading the ledger back from every node");
-    let healed = drill.heal_all();
-    let read = healed.and_then(|()| {
-        ledgers::read_all(&drill.client, &plan.test_run).map_err(DrillError::Ledger)
-    });
+    // The check needs all nodes, so only a second Ctrl-C aborts this wait.
+    let read = match drill.await_leader(plan.rejoin_timeout, &interrupt.forced) {
+        Some(_) => ledgers::read_all(&drill.client, &plan.test_run).map_err(DrillError::Ledger),
+        None => Err(DrillError::Ledger("not all nodes rejoined".to_owned())),
+    };
     let operations = history.operations();
     (hooks.progress)("checking the history");
     let (verdict, ledgers) = match read {
@@ -140,6 +132,7 @@ pub fn run(
         }
     };
     let linear = linearizability::check(&operations);
+    let leaders = &drill.leaders;
     let conflicts = leaders.conflicts();
     let latency = |op: &Operation| op.is_served_load().then(|| millis(op.completed - op.invoked));
     let summary = DrillSummary {
@@ -159,13 +152,12 @@ pub fn run(
         interrupted: interrupt.graceful.is_triggered(),
         round_trip_ms,
         unfinished,
-        violations: drill.violations.len() + conflicts.len(),
-        examples: [drill.violations, conflicts, linear.examples, verdict.examples].concat(),
+        examples: [conflicts, linear.examples, verdict.examples].concat(),
         ..DrillSummary::default()
     };
     let timeline = history::time_buckets(&operations, plan.clients > 0);
     let report =
-        DrillReport::new(plan, target, nodes, iterations, summary, started_unix_ms, timeline);
+        DrillReport::new(plan, servers, nodes, iterations, summary, started_unix_ms, timeline);
     Ok(DrillRun { report, operations, ledgers })
 }
 
@@ -174,13 +166,11 @@ pub fn run(
 /// # Errors
 /// The fault could not be injected or healed.
 pub fn fail_over(
-    target: &mut DrillTarget,
+    servers: &Servers,
     plan: &DrillPlan,
     interrupt: &Interrupt,
     status: &ClusterStatus,
 ) -> Result<IterationOutcome> {
     let history = History::default();
-    let leaders = LeaderHistory::default();
-    let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
-    drill.failover(plan.faults[0], status)
+    Drill::new(servers, plan, interrupt, &history).failover(plan.faults[0], status)
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_platform::clock::{self, Instant};
 
-use super::history::History;
-use super::workload::commit;
+use super::history::{ClientRole, History, OpKind, OpResult, Operation};
 use crate::client::{Client, Server, Servers, StopSignal};
 use crate::fleet::poll_until;
 
@@ -78,7 +78,7 @@ impl WriteProbe<'_> {
             if let Some(server) = self.isolated {
                 scope.spawn(move || {
                     while !done.wait(ISOLATED_WRITE_INTERVAL) {
-                        commit(self.client, self.history, server, ISOLATED_WRITE_TIMEOUT);
+                        self.commit(server, ISOLATED_WRITE_TIMEOUT);
                     }
                 });
             }
@@ -104,9 +104,31 @@ impl WriteProbe<'_> {
             }
             let sent = clock::now();
             // A node without a leader holds the write for up to `SUBMIT_TIMEOUT`.
-            if commit(self.client, self.history, server, SUBMIT_TIMEOUT) {
+            if self.commit(server, SUBMIT_TIMEOUT) {
                 acks.0.lock().push(Ack { sent, acked: clock::now() });
             }
         }
+    }
+
+    /// Writes a small record at `server`, without retries. Returns true if it was acknowledged.
+    fn commit(&self, server: &Server, timeout: Duration) -> bool {
+        let id = RecordId::from(clock::uuid_v7());
+        self.history.announce(&id);
+        let invoked = self.history.since_start(clock::now());
+        let response = self.client.commit_once(server, &id, timeout);
+        self.history.push(Operation {
+            role: ClientRole::Probe,
+            server: self.client.servers().iter().position(|known| known == server),
+            kind: OpKind::Commit,
+            id,
+            invoked,
+            completed: self.history.since_start(clock::now()),
+            attempts: 1,
+            result: match &response {
+                Ok(record) => OpResult::Ok { digest: record.stego_sha256 },
+                Err(error) => OpResult::failed(error.to_string(), error.outcome_unknown()),
+            },
+        });
+        response.is_ok()
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::history::WriteCounts;
 use super::plan::DrillPlan;
-use super::target::DrillTarget;
 use super::timeline::{IterationReport, TimingStats, times};
+use crate::client::Servers;
+use crate::load::meter::RequestCounts;
 use crate::load::series::TimeBucket;
 
 /// Timing statistics for one kind of fault.
@@ -27,7 +27,7 @@ pub struct DrillSummary {
     pub by_fault: BTreeMap<&'static str, FaultSummary>,
     /// The load's writes, by outcome.
     #[serde(flatten)]
-    pub counts: WriteCounts,
+    pub counts: RequestCounts,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
     pub lost: u64,
@@ -48,7 +48,7 @@ pub struct DrillSummary {
     pub spurious_elections: u64,
     /// Terms in which nobody won, so that the nodes voted again. That costs time, and is no error.
     pub repeated_votes: u64,
-    /// Faults without times, because the node did not say when it would fail.
+    /// Faults without times, because the nodes' histories lack them.
     pub unmeasured: usize,
     /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
@@ -58,19 +58,13 @@ pub struct DrillSummary {
     pub interrupted: bool,
     /// Why the drill aborted or skipped the ledger check. Not set by Ctrl-C.
     pub unfinished: Option<String>,
-    /// Descriptions of the missed SLOs.
-    pub missed: Vec<String>,
     /// Descriptions of safety violations. Only the first few per-record violations are listed.
     pub examples: Vec<String>,
-    /// Number of cluster-level violations, such as two leaders in one term.
-    #[serde(skip)]
-    pub violations: usize,
 }
 
 /// The settings of the drill.
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillConfig {
-    pub local: bool,
     /// The names of the nodes, in the order of `servers`.
     pub nodes: Vec<String>,
     pub servers: Vec<String>,
@@ -89,7 +83,6 @@ pub struct DrillReport {
     /// The writes of the load over time. Without load, these are the drill's own writes after each fault.
     pub timeline: Vec<TimeBucket>,
     pub summary: DrillSummary,
-    pub seed: u64,
     pub config: DrillConfig,
 }
 
@@ -99,8 +92,6 @@ pub enum Verdict {
     Passed,
     /// Ctrl-C ended the drill early.
     Interrupted,
-    /// An SLO was missed.
-    TargetMissed,
     /// The cluster did not recover from a fault, or its records could not be checked.
     Unfinished,
     /// See [`DrillReport::is_safe`].
@@ -111,7 +102,7 @@ impl DrillReport {
     /// Creates the report. Calculates the fields of `summary` that depend on the iterations.
     pub(super) fn new(
         plan: &DrillPlan,
-        target: &DrillTarget,
+        servers: &Servers,
         nodes: Vec<String>,
         iterations: Vec<IterationReport>,
         mut summary: DrillSummary,
@@ -121,23 +112,21 @@ impl DrillReport {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
         summary.unmeasured = iterations.iter().filter(|it| it.measurement.0.is_none()).count();
-        let measured = serde_json::to_value(&summary).unwrap_or_default();
-        summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
         let config = DrillConfig {
-            local: matches!(target, DrillTarget::Local(_)),
             nodes,
-            servers: target.servers().iter().map(|server| server.url().to_owned()).collect(),
+            servers: servers.iter().map(|server| server.url().to_owned()).collect(),
             plan: plan.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
-        Self { schema: 1, started_unix_ms, iterations, timeline, summary, seed: plan.seed, config }
+        Self { schema: 1, started_unix_ms, iterations, timeline, summary, config }
     }
 
     /// Returns true if there was no safety violation, such as a lost or duplicated record, a
     /// non-linearizable history, or two leaders in one term.
     pub fn is_safe(&self) -> bool {
-        let DrillSummary { lost, duplicated, linearizable_missed, violations, .. } = &self.summary;
-        (*lost, *duplicated, *linearizable_missed, *violations) == (0, 0, 0, 0)
+        let DrillSummary { lost, duplicated, linearizable_missed, terms_conflicting, .. } =
+            &self.summary;
+        (*lost, *duplicated, *linearizable_missed, *terms_conflicting) == (0, 0, 0, 0)
     }
 
     /// Returns the result of the whole drill.
@@ -146,8 +135,6 @@ impl DrillReport {
             Verdict::Unsafe
         } else if self.summary.unfinished.is_some() {
             Verdict::Unfinished
-        } else if !self.summary.missed.is_empty() {
-            Verdict::TargetMissed
         } else if self.summary.interrupted {
             Verdict::Interrupted
         } else {

@@ -13,12 +13,13 @@ pub struct IterationReport {
     /// When the fault began, in seconds since the start of the drill.
     pub t_s: f64,
     pub old_leader: String,
-    /// Equal to `old_leader` if the fault leaves the leader in place.
+    /// `None` if no leader was elected in time.
     pub new_leader: Option<String>,
     pub term: u64,
     #[serde(flatten)]
     pub measurement: Measurement,
     pub ok: u64,
+    /// Includes the writes of unknown outcome.
     pub failed: u64,
     pub unknown: u64,
 }

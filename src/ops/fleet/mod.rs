@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
-use stegcluster_config::datadir::SECRET_FILE;
 use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::auth::access::{self, LOCAL_TOKEN_FILE};
 use stegcluster_platform::auth::issue::{self, CertAuthority};
@@ -28,7 +27,7 @@ use crate::client::{AdminRelay, Client, RetryPolicy, Server, Servers, StopSignal
 /// Interval between status checks. It is short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the certificates of a fleet are valid: longer than any drill.
+/// How long the certificates of a fleet are valid: longer than any test.
 const CERT_VALIDITY_DAYS: u32 = 30;
 /// The range of the nodes' listen ports. It lies below Linux's ephemeral ports, so that an outgoing
 /// connection cannot occupy a stopped node's port and prevent its restart.
@@ -56,8 +55,6 @@ pub enum FleetError {
     Start { binary: PathBuf, cause: io::Error },
     #[error("{0} is not running")]
     NotRunning(NodeName),
-    #[error("{0} is still running")]
-    Running(NodeName),
     /// A node exited unexpectedly.
     #[error("{node} exited unexpectedly ({status}); the end of its log:\n{log_tail}")]
     Exited { node: NodeName, status: ExitStatus, log_tail: String },
@@ -244,8 +241,7 @@ impl Fleet {
         (0..self.nodes.len()).try_for_each(|index| self.start(index))
     }
 
-    /// Starts node `index`. A restarted node keeps its data.
-    /// Does nothing if the node is running.
+    /// Starts node `index`. Does nothing if the node is running.
     ///
     /// # Errors
     /// The binary cannot be run, or the log file cannot be opened.
@@ -260,79 +256,30 @@ impl Fleet {
         Ok(())
     }
 
-    /// Kills node `index` with SIGKILL, waits until the process is gone, and returns the time of
-    /// the kill.
+    /// Kills node `index` with SIGKILL, and waits until the process is gone.
     ///
     /// # Errors
     /// The node is not running.
-    pub fn kill(&mut self, index: usize) -> Result<Instant, FleetError> {
+    pub fn kill(&mut self, index: usize) -> Result<(), FleetError> {
         let node = &mut self.nodes[index];
         let mut process = node.process.take().ok_or(FleetError::NotRunning(node.name.clone()))?;
-        let killed = clock::now();
         // An error means that the process has already exited. `wait` reaps it either way.
         let _ = process.kill();
         let _ = process.wait();
-        Ok(killed)
+        Ok(())
     }
 
-    /// Empties the data directory of node `index`, so that it starts as a new node. Keeps the
-    /// cluster's secret, as an operator would.
-    ///
-    /// # Errors
-    /// The node is running, or the directory cannot be emptied.
-    pub fn wipe(&mut self, index: usize) -> Result<(), FleetError> {
-        let node = &self.nodes[index];
-        if node.process.is_some() {
-            return Err(FleetError::Running(node.name.clone()));
+    /// Sends SIGTERM to node `index`, if it is running.
+    fn terminate(&self, index: usize) {
+        if let Some(process) = &self.nodes[index].process {
+            // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have been
+            // reused, because the process is not reaped yet.
+            let _ = kill_process(Pid::from_child(process), Signal::TERM);
         }
-        let dir = self.dir.join(node.name.as_str());
-        let secret = dir.join(SECRET_FILE);
-        // There is no secret file if the nodes use certificates or a configured secret.
-        let bytes = std::fs::read(&secret).ok();
-        let result = std::fs::remove_dir_all(&dir).and_then(|()| match bytes {
-            Some(bytes) => std::fs::create_dir(&dir).and_then(|()| std::fs::write(&secret, bytes)),
-            None => Ok(()),
-        });
-        result.map_err(|cause| FleetError::Dir { dir, cause })
-    }
-
-    /// Pauses node `index` with SIGSTOP and returns the time of the signal. The process does
-    /// nothing until [`Fleet::thaw`], but the kernel still accepts connections for it.
-    ///
-    /// # Errors
-    /// The node is not running.
-    pub fn freeze(&mut self, index: usize) -> Result<Instant, FleetError> {
-        let pid = self.running_pid(index)?;
-        let frozen = self.signal(index, Signal::STOP)?;
-        // `NOWAIT` leaves an exited process for `try_wait` or `wait` to reap.
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        let _ = waitid(WaitId::Pid(pid), options);
-        Ok(frozen)
-    }
-
-    /// Resumes node `index` after [`Fleet::freeze`] and returns the time of the signal. Does
-    /// nothing if the node is not paused.
-    ///
-    /// # Errors
-    /// The node is not running.
-    pub fn thaw(&mut self, index: usize) -> Result<Instant, FleetError> {
-        self.signal(index, Signal::CONT)
-    }
-
-    /// Sends SIGTERM to node `index` and returns the time of the signal. Call [`Fleet::await_exit`]
-    /// to wait for the process.
-    ///
-    /// # Errors
-    /// The node is not running.
-    pub fn terminate(&mut self, index: usize) -> Result<Instant, FleetError> {
-        self.signal(index, Signal::TERM)
     }
 
     /// Waits for node `index` to exit, and kills it after `timeout`. Returns true for exit code 0.
-    ///
-    /// # Errors
-    /// The node is not running.
-    pub fn await_exit(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
+    fn await_exit(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
         let node = &mut self.nodes[index];
         let process = node.process.as_mut().ok_or(FleetError::NotRunning(node.name.clone()))?;
         let exited = || process.try_wait().ok()?;
@@ -344,28 +291,13 @@ impl Fleet {
         Ok(false)
     }
 
-    /// Calls [`Fleet::terminate`] and then [`Fleet::await_exit`].
+    /// Stops node `index` with SIGTERM, and kills it after `timeout`. Returns true for exit code 0.
     ///
     /// # Errors
     /// The node is not running.
     pub fn stop(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
-        self.terminate(index)?;
+        self.terminate(index);
         self.await_exit(index, timeout)
-    }
-
-    /// Sends `signal` and returns the time at which it was sent.
-    fn signal(&self, index: usize, signal: Signal) -> Result<Instant, FleetError> {
-        let pid = self.running_pid(index)?;
-        let at = clock::now();
-        // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have been
-        // reused, because the process is not reaped yet.
-        let _ = kill_process(pid, signal);
-        Ok(at)
-    }
-
-    fn running_pid(&self, index: usize) -> Result<Pid, FleetError> {
-        let pid = self.nodes[index].process.as_ref().map(Pid::from_child);
-        pid.ok_or_else(|| FleetError::NotRunning(self.name(index).clone()))
     }
 
     /// Polls all nodes until their statuses satisfy `condition`, and returns them in node order.
@@ -409,8 +341,8 @@ impl Fleet {
 
     /// Stops all running nodes with SIGTERM, and kills each that has not exited after `timeout`.
     pub fn stop_all(&mut self, timeout: Duration) {
-        // Both calls fail only for a node that is not running.
-        (0..self.len()).for_each(|index| drop(self.terminate(index)));
+        (0..self.len()).for_each(|index| self.terminate(index));
+        // This fails only for a node that is not running.
         (0..self.len()).for_each(|index| drop(self.await_exit(index, timeout)));
     }
 

@@ -102,26 +102,6 @@ fn wait_fails_on_timeout_or_stop() {
 }
 
 #[test]
-fn a_frozen_node_does_nothing_until_it_is_thawed() {
-    let (mut fleet, _script) = script_fleet("while :; do echo tick; sleep 0.01; done");
-    fleet.start(0).unwrap();
-    let log = fleet.dir().join("n1.log");
-    let length = || std::fs::metadata(&log).map_or(0, |log| log.len());
-    fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > 0).unwrap();
-    fleet.freeze(0).unwrap();
-    let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    let stopped = waitid(WaitId::Pid(fleet.running_pid(0).unwrap()), options).unwrap();
-    assert!(stopped.is_some(), "the process still runs");
-    let before = length();
-    let wait = Duration::from_millis(60);
-    let timed_out = fleet.wait("a tick", wait, &StopSignal::new(), |_| length() > before);
-    assert!(matches!(timed_out, Err(FleetError::Timeout { .. })), "it ticks while it is frozen");
-    fleet.thaw(0).unwrap();
-    fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > before).unwrap();
-    assert!(matches!(fleet.freeze(1), Err(FleetError::NotRunning(_))));
-}
-
-#[test]
 fn ports_differ_and_can_be_bound() {
     let ports = free_ports(10).unwrap();
     let mut unique = ports.clone();

@@ -1,163 +1,178 @@
-//! Generates load with many clients, one thread each. In a closed loop each client sends a request,
-//! waits for the response, and sends the next. In an open loop requests are due at a steady rate,
-//! and any free client sends the next one.
-//!
-//! Open-loop latency is measured from a request's *due* time, not its send time, as in `wrk2`. This
-//! avoids coordinated omission, which hides server stalls from the percentiles (G. Tene, "How NOT
-//! to Measure Latency", 2013).
+//! Generates load with many clients. Begin with [`run`].
 //!
 //! Clients are threads and not async tasks, because our client blocks. One machine can run 2,000 of
 //! them, with 443 MB of memory.
 
+use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::QUEUE_TIMEOUT;
 use stegcluster_platform::clock::{self, Instant};
 
-use super::meter::LoadMeter;
-use super::mix::LoadMode;
-use super::plan::{LoadError, LoadPlan};
-use super::request::{ExtractInput, RequestContext, RequestFailure, RequestSample, prepare};
-use super::seeded_rng;
-use crate::client::{Client, StopSignal};
+use super::request::{LoadMode, Outcome, Requester, Sample, TestData};
+use crate::client::{Client, RetryError, RetryPolicy, Servers, StopSignal};
 
 /// Stack size of each client thread. A release uses about 32 KiB, far below the 2 MiB default. With
 /// TLS, a development build needs more than 128 KiB.
 const STACK_BYTES: usize = 512 * 1024;
-/// How long an open loop keeps sending its backlog after the deadline. Unsent requests then count
-/// as failed.
+/// How long an open loop keeps sending its backlog after its end. Unsent requests then count as failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node that runs may take for a request. That outlasts the wait in its queue.
+const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// Requests leave a node that is silent for this long. TCP resends a lost connection request after a second.
+const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 
-/// The state that all client threads share.
-struct LoadGenerator<'a> {
-    client: &'a Client,
-    plan: &'a LoadPlan,
-    stop: &'a StopSignal,
-    meter: &'a LoadMeter,
-    images: Vec<ExtractInput>,
-    /// Sequence number of the next open-loop request.
-    next: AtomicU64,
+/// What the clients send, and when.
+pub struct LoadPlan {
+    pub mode: LoadMode,
+    pub clients: usize,
+    pub pacing: Pacing,
+    pub data: TestData,
 }
 
-/// The phase boundaries of a load test. Set once all client threads have started.
-#[derive(Debug, Clone, Copy)]
-struct LoadSchedule {
-    start: Instant,
-    /// End of the warm-up. Requests that were due earlier are not measured.
-    measure_from: Instant,
-    deadline: Option<Instant>,
+/// When requests are due.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Pacing {
+    /// Each client waits for a response before it sends its next request. Without a limit, only a stop
+    /// ends the load.
+    Closed {
+        /// For each client.
+        requests_max: Option<u64>,
+        duration_max: Option<Duration>,
+        /// The least time from one request of a client to its next.
+        interval: Duration,
+    },
+    /// Requests are due at a steady rate, and any free client sends the next one.
+    ///
+    /// Latency counts from when a request was due, as in `wrk2`. This avoids coordinated omission, which
+    /// hides a server's stalls from the percentiles (G. Tene, "How NOT to Measure Latency", 2013).
+    Open { rate_rps: f64, duration: Duration },
 }
 
-/// Runs the whole load on `plan.clients` threads and returns when it is done or stopped.
+/// Why a load could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error("no stego image to extract from: {0}")]
+    Preparation(#[source] Box<RetryError>),
+    #[error("only {started} of {wanted} clients could be started: {cause}")]
+    Threads { started: usize, wanted: usize, cause: io::Error },
+}
+
+/// Takes the samples while the load runs. A list of them all would grow too large in a long run.
+pub trait SampleSink: Sync {
+    /// Learns that all clients are ready, and begin at `start`.
+    fn begin(&self, _start: Instant) {}
+
+    /// Learns the id of a request that is about to be sent.
+    fn announce(&self, _id: &RecordId) {}
+
+    /// Takes a finished request.
+    fn record(&self, sample: Sample);
+}
+
+/// Returns a client for [`run`]. It waits for a busy node, and soon leaves a silent one.
+pub fn client(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Client {
+    Client::new(servers, RetryPolicy { total_timeout: ATTEMPT_TIMEOUT, ..policy }, stop)
+        .waiting_for_work(ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
+}
+
+/// Runs the clients of `plan`, and gives `sink` a sample of each request. Returns when they are done, or
+/// after `stop` or an outage.
 ///
 /// # Errors
-/// See [`LoadError`]. Requests that fail are counted, not returned.
+/// See [`LoadError`]. A request that fails is a sample, not an error.
 pub fn run(
     client: &Client,
     plan: &LoadPlan,
     stop: &StopSignal,
-    meter: &LoadMeter,
+    sink: &dyn SampleSink,
 ) -> Result<(), LoadError> {
-    if plan.rate_rps.is_some() && plan.duration.is_none() {
-        return Err(LoadError::NoDuration);
-    }
-    let images = prepare(client, plan)?;
-    let generator = &LoadGenerator { client, plan, stop, meter, images, next: AtomicU64::new(0) };
-    // Client threads wait until the schedule is set. If a thread cannot be spawned, the schedule is
-    // set to `None` and the other threads exit.
-    let schedule = &OnceLock::<Option<LoadSchedule>>::new();
+    let requester = Requester::prepare(client, plan.mode, &plan.data)
+        .map_err(|error| LoadError::Preparation(Box::new(error)))?;
+    let generator = &Generator { client, requester, plan, stop, sink, next: AtomicU64::new(0) };
+    // The clients wait until this is set. If a thread cannot be spawned, it is `None`, and they exit.
+    let start = &OnceLock::<Option<Instant>>::new();
     std::thread::scope(|scope| {
         for index in 0..plan.clients {
-            let client =
-                move || schedule.wait().map(|schedule| generator.run_client(index, schedule));
+            let client = move || start.wait().map(|start| generator.run_client(start));
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             if let Err(cause) = thread.spawn_scoped(scope, client) {
-                schedule.get_or_init(|| None);
-                let wanted = plan.clients;
-                return Err(LoadError::Threads { started: index, wanted, cause });
+                start.get_or_init(|| None);
+                return Err(LoadError::Threads { started: index, wanted: plan.clients, cause });
             }
         }
-        let start = clock::now();
-        let measure_from = start + plan.warm_up;
-        let deadline = plan.duration.map(|duration| measure_from + duration);
-        meter.restart(measure_from);
-        schedule.get_or_init(|| Some(LoadSchedule { start, measure_from, deadline }));
+        let now = clock::now();
+        sink.begin(now);
+        start.get_or_init(|| Some(now));
         Ok(())
     })
 }
 
-impl LoadGenerator<'_> {
-    fn run_client(&self, index: usize, schedule: LoadSchedule) {
-        reduce_timer_slack();
-        let context = RequestContext { client: self.client, plan: self.plan, images: &self.images };
-        match self.plan.rate_rps {
-            None => self.run_closed(&context, index, schedule),
-            Some(rate_rps) => self.run_open(&context, index, schedule, rate_rps),
-        }
-    }
+/// The state that all client threads share.
+struct Generator<'a> {
+    client: &'a Client,
+    requester: Requester<'a>,
+    plan: &'a LoadPlan,
+    stop: &'a StopSignal,
+    sink: &'a dyn SampleSink,
+    /// Sequence number of the next request of an open loop.
+    next: AtomicU64,
+}
 
-    fn run_closed(&self, context: &RequestContext<'_>, index: usize, schedule: LoadSchedule) {
-        let mut rng = seeded_rng(self.plan.seed, index as u64);
-        let mut measured = 0;
-        loop {
-            let done = self.plan.requests.is_some_and(|max| measured >= max);
-            let expired = schedule.deadline.is_some_and(|deadline| clock::now() >= deadline);
-            if done || expired || self.stop.is_triggered() || self.client.outage().is_some() {
-                return;
+impl Generator<'_> {
+    fn run_client(&self, start: Instant) {
+        match self.plan.pacing {
+            Pacing::Closed { requests_max, duration_max, interval } => {
+                let mut next = start;
+                for _ in 0..requests_max.unwrap_or(u64::MAX) {
+                    if !self.wait_until(next)
+                        || duration_max.is_some_and(|it| start.elapsed() >= it)
+                    {
+                        return;
+                    }
+                    next = clock::now() + interval;
+                    self.send(None);
+                }
             }
-            let sample = context.send(&mut rng, None);
-            measured += u64::from(sample.due >= schedule.measure_from);
-            self.meter.record(&sample);
+            Pacing::Open { rate_rps, duration } => self.run_open(start, rate_rps, duration),
         }
     }
 
-    fn run_open(
-        &self,
-        context: &RequestContext<'_>,
-        index: usize,
-        schedule: LoadSchedule,
-        rps: f64,
-    ) {
-        let mut rng = seeded_rng(self.plan.seed, index as u64);
-        // `run` has checked that an open loop has a duration.
-        let Some(deadline) = schedule.deadline else { return };
-        let total = (rps * (deadline - schedule.start).as_secs_f64()).round() as u64;
+    fn run_open(&self, start: Instant, rate_rps: f64, duration: Duration) {
+        reduce_timer_slack();
+        let total = (rate_rps * duration.as_secs_f64()).round() as u64;
         loop {
             let sequence = self.next.fetch_add(1, Ordering::Relaxed);
             // Compute due times from the start, so that rounding errors do not accumulate.
-            let due = schedule.start + Duration::from_secs_f64(sequence as f64 / rps);
-            let now = clock::now();
-            if sequence >= total
-                || self.client.outage().is_some()
-                || self.stop.wait(due.saturating_duration_since(now))
-            {
+            let due = start + Duration::from_secs_f64(sequence as f64 / rate_rps);
+            if sequence >= total || !self.wait_until(due) {
                 return;
             }
-            let sample = if now > deadline + DRAIN_TIMEOUT {
-                self.never_sent(due, now)
+            if start.elapsed().saturating_sub(duration) <= DRAIN_TIMEOUT {
+                self.send(Some(due));
             } else {
-                context.send(&mut rng, Some(due))
-            };
-            self.meter.record(&sample);
+                let clients = self.plan.clients;
+                let cause = format!("overdue and never sent: all {clients} clients were busy");
+                let outcome = Outcome::Failed { cause, is_unknown: false };
+                self.sink
+                    .record(Sample { outcome, ..Sample::new(clock::uuid_v7().into(), Some(due)) });
+            }
         }
     }
 
-    /// Returns the result of a request that was not sent, because it was overdue for too long.
-    fn never_sent(&self, due: Instant, now: Instant) -> RequestSample {
-        let cause = format!("overdue and never sent: all {} clients were busy", self.plan.clients);
-        RequestSample {
-            mode: self.plan.mix.modes().next().unwrap_or(LoadMode::Embed),
-            due,
-            sent: now,
-            completed: now,
-            outcome: Err(RequestFailure { cause, outcome_unknown: false }),
-            verified: None,
-            no_record: false,
-            server: None,
-            attempts: 0,
-            bytes: 0,
-        }
+    /// Returns false if the load must end instead.
+    fn wait_until(&self, due: Instant) -> bool {
+        self.client.outage().is_none()
+            && !self.stop.wait(due.saturating_duration_since(clock::now()))
+    }
+
+    fn send(&self, due: Option<Instant>) {
+        let id = RecordId::from(clock::uuid_v7());
+        self.sink.announce(&id);
+        self.sink.record(self.requester.send(id, due));
     }
 }
 
@@ -171,89 +186,65 @@ fn reduce_timer_slack() {
 
 #[cfg(test)]
 mod tests {
-    use super::super::meter::LoadStats;
+    use super::super::meter::{LoadMeter, LoadStats};
     use super::*;
-    use crate::client::{RetryPolicy, Servers};
 
-    fn plan() -> LoadPlan {
-        LoadPlan {
-            mix: LoadMode::Commit.into(),
-            clients: 3,
-            requests: Some(4),
-            secret_bytes: 16,
-            seed: 1,
-            duration: None,
-            warm_up: Duration::ZERO,
-            rate_rps: None,
-            verify: false,
-            corpus: Default::default(),
-        }
+    fn closed(requests_max: Option<u64>, interval: Duration) -> Pacing {
+        Pacing::Closed { requests_max, duration_max: None, interval }
     }
 
-    /// Returns a client whose server refuses connections. Each request fails after three attempts.
-    fn failing_client() -> Client {
+    /// Runs three clients whose server refuses connections. Each request fails after three attempts.
+    fn run_failing(pacing: Pacing, stop: &StopSignal, meter: &LoadMeter) -> LoadStats {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap().to_string().parse().unwrap();
+        drop(listener);
         let policy = RetryPolicy {
             attempts_max: 3,
             connect_timeout: Duration::from_secs(60),
             ..RetryPolicy::default()
         };
-        Client::new(Servers::new([server]).unwrap(), policy, StopSignal::new())
+        let client = Client::new(Servers::new([server]).unwrap(), policy, StopSignal::new());
+        let plan =
+            LoadPlan { mode: LoadMode::Commit, clients: 3, pacing, data: TestData::default() };
+        run(&client, &plan, stop, meter).unwrap();
+        meter.totals()
     }
 
-    fn totals(plan: &LoadPlan) -> Result<LoadStats, LoadError> {
-        let meter = LoadMeter::start();
-        run(&failing_client(), plan, &StopSignal::new(), &meter)?;
-        Ok(meter.totals())
+    fn totals(pacing: Pacing) -> LoadStats {
+        run_failing(pacing, &StopSignal::new(), &LoadMeter::default())
     }
 
     #[test]
-    fn every_client_makes_every_request() {
-        let totals = totals(&plan()).unwrap();
+    fn every_client_makes_every_request_and_keeps_its_interval() {
+        let interval = Duration::from_millis(80);
+        let totals = totals(closed(Some(4), interval));
         assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 12, 0));
-        assert!(totals.failures[0].0.contains("connection refused"), "{:?}", totals.failures);
+        assert!(totals.failures.keys().all(|it| it.contains("connection refused")), "{totals:?}");
+        assert_eq!(totals.per_server[&0].failed, 12);
+        assert!(totals.duration() >= 3 * interval, "{totals:?}");
     }
 
     #[test]
     fn open_loop_sends_every_scheduled_request() {
-        // Each request backs off for at least 17 ms, so two clients cannot send 200 a second.
-        let open = LoadPlan {
-            rate_rps: Some(200.0),
-            duration: Some(Duration::from_millis(300)),
-            warm_up: Duration::from_millis(100),
-            clients: 2,
-            requests: None,
-            ..plan()
-        };
-        let result = totals(&open).unwrap();
-        assert_eq!(result.counts.failed, 60);
-        assert!(result.send_delay.percentiles().max.unwrap() > 100.0, "{result:?}");
-        let endless = LoadPlan { duration: None, ..open };
-        assert!(matches!(totals(&endless), Err(LoadError::NoDuration)));
-    }
-
-    #[test]
-    fn warm_up_requests_are_not_counted() {
-        let warm_up = Duration::from_millis(60);
-        let started = clock::now();
-        assert_eq!(totals(&LoadPlan { warm_up, ..plan() }).unwrap().counts.failed, 12);
-        assert!(clock::now() - started > warm_up);
+        // Each request backs off for at least 17 ms, so three clients cannot send 300 a second.
+        let totals = totals(Pacing::Open { rate_rps: 300.0, duration: Duration::from_millis(300) });
+        assert_eq!(totals.counts.failed, 90);
+        assert!(totals.send_delay.percentiles().max.unwrap() > 100.0, "{totals:?}");
     }
 
     #[test]
     fn stopped_load_ends() {
-        let (client, stop, meter) = (failing_client(), StopSignal::new(), LoadMeter::start());
-        let endless = LoadPlan { requests: None, ..plan() };
-        std::thread::scope(|scope| {
+        let stop = StopSignal::new();
+        let meter = LoadMeter::default();
+        let totals = std::thread::scope(|scope| {
             scope.spawn(|| {
                 while meter.live().failed == 0 {
                     std::thread::yield_now();
                 }
                 stop.trigger();
             });
-            run(&client, &endless, &stop, &meter).unwrap();
+            run_failing(closed(None, Duration::ZERO), &stop, &meter)
         });
-        assert!(meter.totals().counts.failed > 0);
+        assert!(totals.counts.failed > 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Aggregates the request samples of a load test.
+//! Summarises the samples of a load, in constant memory. Begin with [`LoadMeter`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_platform::clock::{self, Instant};
 
+use super::generator::SampleSink;
 use super::histogram::LatencyHistogram;
-use super::mix::LoadMode;
-use super::request::RequestSample;
+use super::request::{Outcome, Sample};
 use super::series::{TimeBucket, TimeSeries};
 
 /// How many distinct failures are listed. The rest are only counted.
@@ -20,28 +20,17 @@ const TIMELINE_MAX: usize = 24 * 3600;
 pub const SLICE: Duration = Duration::from_millis(100);
 const SLICES_MAX: usize = 1200;
 
-/// Counts for one kind of request or for one server.
+/// Counts for one server.
 #[derive(Debug, Clone)]
-pub struct GroupStats {
+pub struct ServerStats {
     pub ok: u64,
     pub failed: u64,
     pub latency: LatencyHistogram,
 }
 
-impl Default for GroupStats {
+impl Default for ServerStats {
     fn default() -> Self {
         Self { ok: 0, failed: 0, latency: LatencyHistogram::new(2) }
-    }
-}
-
-impl GroupStats {
-    fn record(&mut self, ok: bool, latency: Duration) {
-        if ok {
-            self.ok += 1;
-            self.latency.record(latency);
-        } else {
-            self.failed += 1;
-        }
     }
 }
 
@@ -56,13 +45,23 @@ pub struct RequestCounts {
     pub unknown: u64,
     /// Requests that needed more than one attempt.
     pub retried: u64,
-    /// Results that were read back and were correct.
-    pub verified: u64,
-    /// Results that were wrong or could not be read back. They also count as failed.
-    pub mismatched: u64,
 }
 
-/// Cumulative statistics since the end of the warm-up.
+impl RequestCounts {
+    /// Counts one more request.
+    pub(crate) fn add(&mut self, sample: &Sample) {
+        self.retried += u64::from(sample.attempts > 1);
+        if let Outcome::Failed { is_unknown, .. } = sample.outcome {
+            self.failed += 1;
+            self.unknown += u64::from(is_unknown);
+        } else {
+            self.ok += 1;
+            self.no_record += u64::from(sample.no_record);
+        }
+    }
+}
+
+/// The statistics of a load so far.
 #[derive(Debug, Clone)]
 pub struct LoadStats {
     pub started: Instant,
@@ -75,13 +74,12 @@ pub struct LoadStats {
     pub service: LatencyHistogram,
     /// Time from when a request was due until it was sent.
     pub send_delay: LatencyHistogram,
-    pub by_mode: BTreeMap<LoadMode, GroupStats>,
     /// Statistics keyed by server index.
-    pub per_server: BTreeMap<usize, GroupStats>,
+    pub per_server: BTreeMap<usize, ServerStats>,
     pub seconds: TimeSeries,
     pub slices: TimeSeries,
     /// The first few distinct failures, and how often each occurred.
-    pub failures: Vec<(String, u64)>,
+    pub failures: BTreeMap<String, u64>,
     last_success: Instant,
     last_completed: Instant,
     gap_max: Duration,
@@ -94,7 +92,7 @@ pub struct LiveStats {
     pub failed: u64,
     /// The last complete second, whose success count is the current throughput.
     pub last: Option<TimeBucket>,
-    /// Time since measurement started; zero during the warm-up.
+    /// Time since the load began.
     pub elapsed: Duration,
 }
 
@@ -102,35 +100,23 @@ pub struct LiveStats {
 #[derive(Debug)]
 pub struct LoadMeter(Mutex<LoadStats>);
 
-impl LoadMeter {
-    /// Starts counting now.
-    pub fn start() -> Self {
+impl Default for LoadMeter {
+    fn default() -> Self {
         Self(Mutex::new(LoadStats::new(clock::now())))
     }
+}
 
-    /// Resets all statistics except the current leader. Requests due before `started` are ignored.
-    pub fn restart(&self, started: Instant) {
-        let mut totals = self.0.lock();
-        let leader = totals.seconds.leader();
-        *totals = LoadStats::new(started);
-        totals.seconds.set_leader(leader);
+impl SampleSink for LoadMeter {
+    fn begin(&self, start: Instant) {
+        *self.0.lock() = LoadStats::new(start);
     }
 
-    /// Counts a finished request, unless it was due before measurement started.
-    pub fn record(&self, sample: &RequestSample) {
-        let mut totals = self.0.lock();
-        if sample.due >= totals.started {
-            totals.record(sample);
-        }
+    fn record(&self, sample: Sample) {
+        self.0.lock().record(&sample);
     }
+}
 
-    /// Sets the current leader for the timeline.
-    pub fn set_leader(&self, leader: Option<String>) {
-        let mut totals = self.0.lock();
-        totals.advance(clock::now());
-        totals.seconds.set_leader(leader);
-    }
-
+impl LoadMeter {
     /// Returns a cheap snapshot for progress output.
     pub fn live(&self) -> LiveStats {
         let mut totals = self.0.lock();
@@ -159,11 +145,10 @@ impl LoadStats {
             latency: LatencyHistogram::new(3),
             service: LatencyHistogram::new(3),
             send_delay: LatencyHistogram::new(3),
-            by_mode: BTreeMap::new(),
             per_server: BTreeMap::new(),
             seconds: TimeSeries::new(Duration::from_secs(1), TIMELINE_MAX),
             slices: TimeSeries::new(SLICE, SLICES_MAX),
-            failures: Vec::new(),
+            failures: BTreeMap::new(),
             last_success: started,
             last_completed: started,
             gap_max: Duration::ZERO,
@@ -176,52 +161,39 @@ impl LoadStats {
         self.slices.advance(elapsed);
     }
 
-    fn record(&mut self, sample: &RequestSample) {
+    fn record(&mut self, sample: &Sample) {
         self.advance(sample.completed);
         self.last_completed = self.last_completed.max(sample.completed);
         self.bytes += sample.bytes as u64;
-        self.counts.retried += u64::from(sample.attempts > 1);
-        self.counts.verified += u64::from(sample.verified == Some(true));
-        self.counts.mismatched += u64::from(sample.verified == Some(false));
-        let latency = sample.completed.saturating_duration_since(sample.due);
-        let ok = sample.outcome.is_ok();
-        if let Some(server) = sample.server {
-            self.per_server.entry(server).or_default().record(ok, latency);
-        }
-        self.by_mode.entry(sample.mode).or_default().record(ok, latency);
+        self.counts.add(sample);
         if sample.attempts > 0 {
             self.send_delay.record(sample.sent.saturating_duration_since(sample.due));
         }
-        match &sample.outcome {
-            Ok(()) => {
-                self.counts.ok += 1;
-                self.counts.no_record += u64::from(sample.no_record);
-                self.latency.record(latency);
-                self.service.record(sample.completed.saturating_duration_since(sample.sent));
-                self.seconds.success(latency);
-                self.slices.success(latency);
-                // Clients may report slightly out of order.
-                let gap = sample.completed.saturating_duration_since(self.last_success);
-                self.gap_max = self.gap_max.max(gap);
-                self.last_success = self.last_success.max(sample.completed);
+        let server = sample.server.map(|index| self.per_server.entry(index).or_default());
+        if let Outcome::Failed { cause, .. } = &sample.outcome {
+            if let Some(server) = server {
+                server.failed += 1;
             }
-            Err(failure) => {
-                self.counts.failed += 1;
-                self.counts.unknown += u64::from(failure.outcome_unknown);
-                self.seconds.failure();
-                self.slices.failure();
-                self.record_failure(&failure.cause);
+            self.seconds.failure();
+            self.slices.failure();
+            if self.failures.len() < FAILURE_KINDS_MAX || self.failures.contains_key(cause) {
+                *self.failures.entry(cause.clone()).or_default() += 1;
             }
+            return;
         }
-    }
-
-    fn record_failure(&mut self, cause: &str) {
-        let has_space = self.failures.len() < FAILURE_KINDS_MAX;
-        match self.failures.iter_mut().find(|(known, _)| known == cause) {
-            Some((_, count)) => *count += 1,
-            None if has_space => self.failures.push((cause.to_owned(), 1)),
-            None => {}
+        let latency = sample.completed.saturating_duration_since(sample.due);
+        if let Some(server) = server {
+            server.ok += 1;
+            server.latency.record(latency);
         }
+        self.latency.record(latency);
+        self.service.record(sample.completed.saturating_duration_since(sample.sent));
+        self.seconds.success(latency);
+        self.slices.success(latency);
+        // Clients may report slightly out of order.
+        let gap = sample.completed.saturating_duration_since(self.last_success);
+        self.gap_max = self.gap_max.max(gap);
+        self.last_success = self.last_success.max(sample.completed);
     }
 
     /// Returns the time from the start until the last request ended.
@@ -239,41 +211,30 @@ impl LoadStats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::request::RequestFailure;
 
     fn sample(
         meter: &LoadMeter,
         at_ms: u64,
         latency_ms: u64,
-        outcome: Result<(), RequestFailure>,
+        outcome: Outcome,
         server: usize,
-    ) -> RequestSample {
+    ) -> Sample {
         let completed = meter.totals().started + Duration::from_millis(at_ms);
         let due = completed - Duration::from_millis(latency_ms);
-        RequestSample {
-            mode: LoadMode::Commit,
-            due,
-            sent: due,
-            completed,
-            outcome,
-            verified: None,
-            no_record: false,
-            server: Some(server),
-            attempts: 1,
-            bytes: 0,
-        }
+        let sample = Sample::new(clock::uuid_v7().into(), Some(due));
+        Sample { sent: due, completed, outcome, server: Some(server), attempts: 1, ..sample }
     }
 
-    fn failed(cause: &str, outcome_unknown: bool) -> Result<(), RequestFailure> {
-        Err(RequestFailure { cause: cause.to_owned(), outcome_unknown })
+    fn failed(cause: &str, is_unknown: bool) -> Outcome {
+        Outcome::Failed { cause: cause.to_owned(), is_unknown }
     }
 
     #[test]
     fn seconds_without_requests_are_in_the_timeline() {
-        let meter = LoadMeter::start();
-        meter.record(&sample(&meter, 100, 10, Ok(()), 0));
-        meter.record(&sample(&meter, 2500, 20, Ok(()), 1));
-        meter.record(&sample(&meter, 2600, 20, failed("down", false), 1));
+        let meter = LoadMeter::default();
+        meter.record(sample(&meter, 100, 10, Outcome::Extracted, 0));
+        meter.record(sample(&meter, 2500, 20, Outcome::Extracted, 1));
+        meter.record(sample(&meter, 2600, 20, failed("down", false), 1));
         let totals = meter.totals();
         let counts: Vec<(f64, u64, u64)> = totals
             .seconds
@@ -287,14 +248,14 @@ mod tests {
         assert_eq!(totals.duration(), Duration::from_millis(2600));
         assert_eq!((totals.per_server[&1].ok, totals.per_server[&1].failed), (1, 1));
         assert_eq!(totals.slices.rows().len(), 27);
-        assert_eq!(totals.failures, [("down".to_owned(), 1)]);
+        assert_eq!(totals.failures, [("down".to_owned(), 1)].into());
     }
 
     #[test]
     fn latency_includes_send_delay_and_service_time_does_not() {
-        let meter = LoadMeter::start();
-        let late = sample(&meter, 1000, 900, Ok(()), 0);
-        meter.record(&RequestSample { sent: late.completed - Duration::from_millis(5), ..late });
+        let meter = LoadMeter::default();
+        let late = sample(&meter, 1000, 900, Outcome::Extracted, 0);
+        meter.record(Sample { sent: late.completed - Duration::from_millis(5), ..late });
         let totals = meter.totals();
         let near = |actual: Option<f64>, ms: f64| (actual.unwrap() - ms).abs() < 1.0;
         assert!(
@@ -306,54 +267,40 @@ mod tests {
     }
 
     #[test]
-    fn requests_due_before_the_restart_do_not_count() {
-        let meter = LoadMeter::start();
-        meter.record(&sample(&meter, 300, 10, Ok(()), 0));
-        meter.restart(meter.totals().started + Duration::from_secs(2));
-        meter.record(&sample(&meter, 5, 10, Ok(()), 0));
-        meter.record(&sample(&meter, 50, 10, Ok(()), 0));
-        let totals = meter.totals();
-        assert_eq!((totals.counts.ok, totals.longest_gap()), (1, Duration::from_millis(50)));
-        assert_eq!(totals.duration(), Duration::from_millis(50));
-    }
-
-    #[test]
     fn unknown_outcome_counts_as_failed_and_as_unknown() {
-        let meter = LoadMeter::start();
+        let meter = LoadMeter::default();
         let unknown = sample(&meter, 5, 1, failed("lost", true), 0);
-        meter.record(&RequestSample { verified: Some(false), ..unknown });
+        meter.record(unknown);
         let totals = meter.totals();
         assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 1, 1));
-        assert_eq!((totals.counts.verified, totals.counts.mismatched), (0, 1));
-        assert_eq!(totals.by_mode[&LoadMode::Commit].failed, 1);
     }
 
     #[test]
     fn embed_without_a_record_counts_as_a_success() {
-        let meter = LoadMeter::start();
-        meter.record(&RequestSample { no_record: true, ..sample(&meter, 5, 1, Ok(()), 0) });
+        let meter = LoadMeter::default();
+        meter.record(Sample { no_record: true, ..sample(&meter, 5, 1, Outcome::Extracted, 0) });
         let counts = meter.totals().counts;
         assert_eq!((counts.ok, counts.no_record, counts.failed), (1, 1, 0));
     }
 
     #[test]
     fn late_reports_do_not_lengthen_a_gap() {
-        let meter = LoadMeter::start();
+        let meter = LoadMeter::default();
         for ms in [20, 10, 25] {
-            meter.record(&sample(&meter, ms, 0, Ok(()), 0));
+            meter.record(sample(&meter, ms, 0, Outcome::Extracted, 0));
         }
         assert_eq!(meter.totals().longest_gap(), Duration::from_millis(20));
     }
 
     #[test]
     fn only_the_first_few_kinds_of_failure_are_listed() {
-        let meter = LoadMeter::start();
+        let meter = LoadMeter::default();
         for index in 0..100 {
             let cause = failed(&format!("cause {}", index % 20), false);
-            meter.record(&sample(&meter, 1, 1, cause, 0));
+            meter.record(sample(&meter, 1, 1, cause, 0));
         }
         let totals = meter.totals();
         assert_eq!(totals.failures.len(), FAILURE_KINDS_MAX);
-        assert_eq!((totals.failures[0].1, totals.counts.failed), (5, 100));
+        assert_eq!((totals.failures["cause 0"], totals.counts.failed), (5, 100));
     }
 }

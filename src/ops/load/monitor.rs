@@ -7,7 +7,6 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::failover::Timeline;
 use stegcluster_platform::clock::{self, Instant};
 
-use super::meter::LoadMeter;
 use crate::client::histories::HistoryCollector;
 use crate::client::{Client, ClientError, StopSignal};
 
@@ -55,7 +54,6 @@ pub struct LeaderMonitor {
     names: Vec<Option<String>>,
     pub first_term: Option<u64>,
     last_term: Option<u64>,
-    leader: Option<String>,
     leader_term: Option<u64>,
     /// All leader changes, excluding the initial leader.
     pub changes: Vec<LeaderChange>,
@@ -92,9 +90,9 @@ impl LeaderMonitor {
         }
     }
 
-    /// Polls, and reports the leader to `meter`, until `stop` is triggered. Each server has a thread, so
+    /// Polls until `stop` is triggered. Each server has a thread, so
     /// that a silent one delays no other.
-    pub fn watch(self, client: &Client, meter: &LoadMeter, stop: &StopSignal) -> Self {
+    pub fn watch(self, client: &Client, stop: &StopSignal) -> Self {
         let mut collector = self.collector.clone();
         let monitor = Mutex::new(self);
         let mut timed = 0;
@@ -107,9 +105,7 @@ impl LeaderMonitor {
                         is_last = stop.wait(POLL_INTERVAL);
                         let sent = clock::now();
                         let status = client.status(server, STATUS_TIMEOUT);
-                        let mut monitor = monitor.lock();
-                        monitor.observe(index, status.as_ref(), sent);
-                        meter.set_leader(monitor.leader.clone());
+                        monitor.lock().observe(index, status.as_ref(), sent);
                     }
                 });
             }
@@ -196,7 +192,6 @@ impl LeaderMonitor {
             }
             Some(_) | None => {}
         }
-        self.leader = Some(leader.to_owned());
         self.leader_term = Some(term);
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use stegcluster_platform::clock::{self, Instant, millis};
 
+use super::generator::{LoadPlan, Pacing};
 use super::histogram::Percentiles;
-use super::meter::{GroupStats, LoadStats, RequestCounts};
+use super::meter::{LoadStats, RequestCounts, ServerStats};
 use super::monitor::{LeaderChange, LeaderMonitor};
-use super::plan::LoadPlan;
 use super::series::TimeBucket;
 use crate::client::Client;
 use crate::measurement::Measurement;
@@ -26,13 +26,12 @@ pub struct BenchReport {
     /// When measurement started, in milliseconds since the Unix epoch.
     pub started_unix_ms: u64,
     pub mode: String,
-    /// The load model, `closed` or `open`. See [`generator`](super::generator).
+    /// The load model, `closed` or `open`. See [`Pacing`].
     pub model: String,
     pub clients: usize,
     /// The target request rate of an open loop.
     pub rate_rps: Option<f64>,
-    pub warm_up_s: f64,
-    /// Finished requests, without the warm-up.
+    /// Finished requests.
     pub requests: u64,
     #[serde(flatten)]
     pub counts: RequestCounts,
@@ -51,19 +50,14 @@ pub struct BenchReport {
     /// In an open loop: time from when a request was due until it was sent.
     pub send_delay_ms: Option<Percentiles>,
     pub max_gap_ms: f64,
-    pub per_node: BTreeMap<String, GroupReport>,
-    pub by_mode: BTreeMap<String, GroupReport>,
+    pub per_node: BTreeMap<String, NodeReport>,
     /// Elections during the run. Each new term counts as one election.
     pub elections: u64,
     pub leader_changes: Vec<LeaderChangeReport>,
     pub node_losses: Vec<NodeLossReport>,
     pub timeline: Vec<TimeBucket>,
     pub secret_bytes: usize,
-    /// Number of files given with `--cover`.
-    pub covers: usize,
-    pub secrets: usize,
     pub method: Option<String>,
-    pub seed: u64,
     /// True if the run had temporary nodes.
     pub local: bool,
     /// The names of the nodes, in the order of `servers`.
@@ -77,16 +71,16 @@ pub struct BenchReport {
     pub failures: BTreeMap<String, u64>,
 }
 
-/// Statistics for one mode or one node.
+/// Statistics for one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct GroupReport {
+pub struct NodeReport {
     pub ok: u64,
     pub failed: u64,
     pub latency_ms: Percentiles,
 }
 
-impl From<&GroupStats> for GroupReport {
-    fn from(stats: &GroupStats) -> Self {
+impl From<&ServerStats> for NodeReport {
+    fn from(stats: &ServerStats) -> Self {
         Self { ok: stats.ok, failed: stats.failed, latency_ms: stats.latency.percentiles() }
     }
 }
@@ -94,7 +88,7 @@ impl From<&GroupStats> for GroupReport {
 /// A node became leader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct LeaderChangeReport {
-    /// Seconds since measurement started. Negative during the warm-up.
+    /// Seconds since measurement started.
     pub t_s: f64,
     pub leader: String,
     pub term: u64,
@@ -107,7 +101,7 @@ pub struct LeaderChangeReport {
 /// A node stopped responding.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct NodeLossReport {
-    /// Seconds since measurement started. 0 during the warm-up.
+    /// Seconds since measurement started.
     pub t_s: f64,
     pub node: String,
 }
@@ -123,12 +117,15 @@ impl BenchReport {
         local: bool,
     ) -> Self {
         let named =
-            |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
+            |(server, stats): (&usize, &ServerStats)| (monitor.name(client, *server), stats.into());
         // A node that has completed no request gets a row too.
         let idle =
-            (0..client.servers().len()).map(|server| named((&server, &GroupStats::default())));
-        let by_mode = totals.by_mode.iter().map(|(mode, stats)| (mode.to_string(), stats.into()));
-        let open = plan.rate_rps.is_some();
+            (0..client.servers().len()).map(|server| named((&server, &ServerStats::default())));
+        let rate_rps = match plan.pacing {
+            Pacing::Open { rate_rps, .. } => Some(rate_rps),
+            Pacing::Closed { .. } => None,
+        };
+        let open = rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
         let RequestCounts { ok, failed, .. } = totals.counts;
         let requests = ok + failed;
@@ -139,26 +136,23 @@ impl BenchReport {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_unix_ms: clock::unix_ms().saturating_sub(age_ms),
-            mode: plan.mix.to_string(),
+            mode: plan.mode.to_string(),
             model: if open { "open" } else { "closed" }.to_owned(),
             clients: plan.clients,
-            rate_rps: plan.rate_rps,
-            warm_up_s: plan.warm_up.as_secs_f64(),
+            rate_rps,
             requests,
             counts: totals.counts,
             error_rate: failed as f64 / requests.max(1) as f64,
             duration_s,
             throughput_rps: per_second(ok),
             bytes_per_s: per_second(totals.bytes),
-            fell_behind: plan
-                .rate_rps
+            fell_behind: rate_rps
                 .is_some_and(|rate| is_overdue(requests as f64 / rate, duration_s)),
             latency_ms: totals.latency.percentiles(),
             service_ms: open.then(|| totals.service.percentiles()),
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
             per_node: idle.chain(totals.per_server.iter().map(named)).collect(),
-            by_mode: by_mode.collect(),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),
             node_losses: monitor
@@ -170,17 +164,14 @@ impl BenchReport {
                 })
                 .collect(),
             timeline: totals.seconds.rows(),
-            secret_bytes: plan.secret_bytes,
-            covers: plan.corpus.covers.len(),
-            secrets: plan.corpus.secrets.len(),
-            method: plan.corpus.method.map(|method| method.to_string()),
-            seed: plan.seed,
+            secret_bytes: plan.data.secret.size(),
+            method: plan.data.method.map(|method| method.to_string()),
             local,
             nodes: (0..client.servers().len()).map(|server| monitor.name(client, server)).collect(),
             servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
             interrupted,
             outage: client.outage().map(ToString::to_string),
-            failures: totals.failures.iter().cloned().collect(),
+            failures: totals.failures.clone(),
         }
     }
 }

@@ -1,186 +1,224 @@
-//! Sends one load test request and verifies its result.
+//! Sends one request of a load, and returns its [`Sample`].
 
 use std::borrow::Cow;
+use std::str::FromStr;
 
-use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom as _;
+use derive_more::Display;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Durability;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, Method};
 
-use super::mix::LoadMode;
-use super::plan::{LoadError, LoadPlan};
-use super::seeded_rng;
-use crate::client::{Client, Response, RetryError};
+use crate::client::{Client, EmbedRequest, RetryError, RetryResult, Server};
 
-/// Maximum number of stego images that extract clients share. This bounds memory use.
-const EXTRACT_INPUTS_MAX: usize = 8;
-
-/// Why a request failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestFailure {
-    pub cause: String,
-    /// True if the request may have taken effect.
-    pub outcome_unknown: bool,
+/// A kind of request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display)]
+#[display(rename_all = "lowercase")]
+pub enum LoadMode {
+    /// Embed a secret in the node's default cover, or in a given one.
+    Embed,
+    /// Extract a secret from a stego image, and compare.
+    Extract,
+    /// Embed a secret, extract it again, and compare.
+    Roundtrip,
+    /// Store a record without an image.
+    Commit,
 }
 
-/// One finished request.
-#[derive(Debug, Clone)]
-pub struct RequestSample {
-    pub mode: LoadMode,
-    /// When the request was due. In a closed loop, when it was sent.
-    pub due: Instant,
-    pub sent: Instant,
-    /// When the response arrived, before any verification.
-    pub completed: Instant,
-    pub outcome: Result<(), RequestFailure>,
-    /// Whether the result was correct. `None` if it was not read back.
-    pub verified: Option<bool>,
-    /// True if a node in solo mode served the embed, and made no record of it.
-    pub no_record: bool,
-    /// Index of the server that responded.
-    pub server: Option<usize>,
-    /// Number of attempts; 0 if the request was never sent.
-    pub attempts: u32,
-    /// The size of the bodies that were sent and received, without failed attempts and verification.
-    pub bytes: usize,
-}
+impl FromStr for LoadMode {
+    type Err = &'static str;
 
-/// An image to extract from, and the secret in it.
-pub(super) struct ExtractInput {
-    secret: Vec<u8>,
-    image: Vec<u8>,
-}
-
-/// The inputs that all requests of one client share.
-pub(super) struct RequestContext<'a> {
-    pub client: &'a Client,
-    pub plan: &'a LoadPlan,
-    pub images: &'a [ExtractInput],
-}
-
-impl RequestContext<'_> {
-    /// Sends one request, and verifies the result. `due` is `None` in a
-    /// closed loop.
-    pub fn send(&self, rng: &mut SmallRng, due: Option<Instant>) -> RequestSample {
-        let Self { client, plan, images } = self;
-        let id = &RecordId::from(clock::uuid_v7());
-        let mode = plan.mix.pick(rng);
-        // Generate the input before the clock starts, to exclude it from the latency.
-        let drawn = images.choose(rng);
-        let image = if mode == LoadMode::Extract { drawn } else { None };
-        let secret = match image {
-            Some(input) => Cow::Borrowed(&input.secret[..]),
-            None => plan.corpus.secret(rng, plan.secret_bytes),
-        };
-        let embed = plan.corpus.embed(&secret, rng);
-        let sent = clock::now();
-        let mut sample = RequestSample {
-            mode,
-            due: due.unwrap_or(sent),
-            sent,
-            completed: sent,
-            outcome: Ok(()),
-            verified: None,
-            no_record: false,
-            server: None,
-            attempts: 0,
-            bytes: 0,
-        };
-        let output = match (mode, image) {
-            (LoadMode::Commit, _) => sample
-                .record(client.commit(id))
-                .map(|record| RequestOutput::Record(record.stego_sha256)),
-            (_, Some(input)) => {
-                sample.record(self.extract(&input.image)).map(RequestOutput::Secret)
-            }
-            (_, None) => sample.record(client.embed_image(id, &embed)).map(RequestOutput::Image),
-        };
-        let output = match output {
-            Ok(RequestOutput::Image(image)) if mode == LoadMode::Roundtrip => {
-                sample.record(self.extract(&image)).map(RequestOutput::Secret)
-            }
-            other => other,
-        };
-        sample.completed = clock::now();
-        let error = match output {
-            Err(failure) => return RequestSample { outcome: Err(failure), ..sample },
-            Ok(RequestOutput::Secret(actual)) => mismatch(&actual, &secret),
-            Ok(_) if !plan.verify => return sample,
-            Ok(RequestOutput::Image(image)) => match self.extract(&image) {
-                Ok(response) => mismatch(&response.value, &secret),
-                Err(error) => Some(format!("read-back failed: {}", error.last)),
-            },
-            Ok(RequestOutput::Record(digest)) => match client.record(id) {
-                Ok(response) if response.value.record.stego_sha256 == digest => None,
-                Ok(response) => {
-                    let actual = response.value.record.stego_sha256;
-                    Some(format!("the ledger has {actual}, not {digest}"))
-                }
-                Err(error) => Some(format!("read-back failed: {}", error.last)),
-            },
-        };
-        sample.verified = Some(error.is_none());
-        let failure = |cause| Err(RequestFailure { cause, outcome_unknown: false });
-        RequestSample { outcome: error.map_or(Ok(()), failure), ..sample }
-    }
-
-    fn extract(&self, image: &[u8]) -> Result<Response<Vec<u8>>, RetryError> {
-        let passphrase = self.plan.corpus.passphrase.as_deref();
-        self.client.extract_bytes(image, passphrase)
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let modes = [Self::Embed, Self::Extract, Self::Roundtrip, Self::Commit];
+        let known = modes.into_iter().find(|mode| mode.to_string() == text);
+        known.ok_or("the modes are embed, extract, roundtrip and commit")
     }
 }
 
-/// The result of a successful request.
-enum RequestOutput {
-    Image(Vec<u8>),
-    Secret(Vec<u8>),
-    Record(Digest),
+/// What the embeds contain. There is no `Debug`, which would show the passphrase.
+#[derive(Default)]
+pub struct TestData {
+    /// `None` for the node's default cover.
+    pub cover: Option<Vec<u8>>,
+    pub secret: Secret,
+    pub passphrase: Option<String>,
+    /// `None` lets the node choose.
+    pub method: Option<Method>,
 }
 
-/// Describes the mismatch if `actual` differs from `secret`.
-fn mismatch(actual: &[u8], secret: &[u8]) -> Option<String> {
-    let actual_len = actual.len();
-    let expected_len = secret.len();
-    (actual != secret)
-        .then(|| format!("extracted {actual_len} bytes differ from the {expected_len} embedded"))
+/// The secret of each embed.
+pub enum Secret {
+    /// New random bytes for each request.
+    Random {
+        bytes: usize,
+    },
+    File(Vec<u8>),
 }
 
-impl RequestSample {
-    /// Notes the responding server, the attempt count, and whether an embed made no record.
-    fn record<T>(&mut self, result: Result<Response<T>, RetryError>) -> Result<T, RequestFailure> {
-        match result {
-            Ok(response) => {
-                self.server = Some(response.server_index);
-                self.attempts = self.attempts.max(response.attempts);
-                self.bytes += response.bytes;
-                self.no_record |= response.durability == Some(Durability::None);
-                Ok(response.value)
+impl Secret {
+    /// The default size of a random secret.
+    pub const BYTES_DEFAULT: usize = 1024;
+
+    /// Returns the size in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Random { bytes } => *bytes,
+            Self::File(content) => content.len(),
+        }
+    }
+
+    fn content(&self) -> Cow<'_, [u8]> {
+        match self {
+            Self::Random { bytes } => {
+                let mut content = vec![0; *bytes];
+                rand::fill(&mut content[..]);
+                content.into()
             }
-            Err(RetryError { last, attempts, outcome_unknown, .. }) => {
-                self.attempts = self.attempts.max(attempts);
-                Err(RequestFailure { cause: last.to_string(), outcome_unknown })
-            }
+            Self::File(content) => content.into(),
         }
     }
 }
 
-/// Creates the stego images for extract requests, if the mix includes any.
-pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<ExtractInput>, LoadError> {
-    if !plan.mix.has(LoadMode::Extract) {
-        return Ok(Vec::new());
+impl Default for Secret {
+    fn default() -> Self {
+        Self::Random { bytes: Self::BYTES_DEFAULT }
     }
-    let count = plan.clients.max(plan.corpus.covers.len()).clamp(1, EXTRACT_INPUTS_MAX);
-    let mut rng = seeded_rng(plan.seed, u64::MAX);
-    (0..count)
-        .map(|_| {
-            let id = RecordId::from(clock::uuid_v7());
-            let secret = plan.corpus.secret(&mut rng, plan.secret_bytes).into_owned();
-            let request = plan.corpus.embed(&secret, &mut rng);
-            let response = client.embed_image(&id, &request);
-            let image = response.map_err(|error| LoadError::Preparation(Box::new(error)))?.value;
-            Ok(ExtractInput { secret, image })
-        })
-        .collect()
+}
+
+/// One finished request.
+#[derive(Debug)]
+pub struct Sample {
+    pub id: RecordId,
+    /// When the request was due. In a closed loop, when it was sent.
+    pub due: Instant,
+    pub sent: Instant,
+    pub completed: Instant,
+    pub outcome: Outcome,
+    /// True if a node in solo mode served the embed, and made no record of it.
+    pub no_record: bool,
+    /// Index of the server that got the last attempt, if that is known.
+    pub server: Option<usize>,
+    /// Number of attempts; 0 if the request was never sent.
+    pub attempts: u32,
+    /// The size of the bodies that were sent and received, without failed attempts.
+    pub bytes: usize,
+}
+
+/// How a request has ended.
+#[derive(Debug)]
+pub enum Outcome {
+    /// Holds the stego image.
+    Embedded(Vec<u8>),
+    /// Holds the digest in the record.
+    Committed(Digest),
+    /// The image had the right secret.
+    Extracted,
+    /// If `is_unknown`, the request may have taken effect.
+    Failed { cause: String, is_unknown: bool },
+}
+
+impl Sample {
+    /// Begins the sample of a request that is sent now. `due` is `None` in a closed loop.
+    pub(crate) fn new(id: RecordId, due: Option<Instant>) -> Self {
+        let sent = clock::now();
+        Self {
+            id,
+            due: due.unwrap_or(sent),
+            sent,
+            completed: sent,
+            outcome: Outcome::Failed { cause: String::new(), is_unknown: false },
+            no_record: false,
+            server: None,
+            attempts: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Adds the figures of a successful response, and returns its value.
+    fn add<T>(&mut self, result: RetryResult<T>) -> Result<T, RetryError> {
+        let response = result?;
+        self.server = Some(response.server_index);
+        self.attempts = self.attempts.max(response.attempts);
+        self.bytes += response.bytes;
+        self.no_record |= response.durability == Some(Durability::None);
+        Ok(response.value)
+    }
+}
+
+/// Sends the requests of one load.
+pub(super) struct Requester<'a> {
+    client: &'a Client,
+    mode: LoadMode,
+    data: &'a TestData,
+    /// The image that [`LoadMode::Extract`] sends, and the secret in it. Empty in the other modes.
+    image: Vec<u8>,
+    image_secret: Vec<u8>,
+}
+
+impl<'a> Requester<'a> {
+    /// For [`LoadMode::Extract`], makes the stego image.
+    pub fn prepare(
+        client: &'a Client,
+        mode: LoadMode,
+        data: &'a TestData,
+    ) -> Result<Self, RetryError> {
+        let mut requester =
+            Self { client, mode, data, image: Vec::new(), image_secret: Vec::new() };
+        if mode == LoadMode::Extract {
+            requester.image_secret = data.secret.content().into_owned();
+            requester.image =
+                requester.embed(&clock::uuid_v7().into(), &requester.image_secret)?.value;
+        }
+        Ok(requester)
+    }
+
+    /// Sends one request, with its retries.
+    pub fn send(&self, id: RecordId, due: Option<Instant>) -> Sample {
+        // Generate the secret before the clock starts, to exclude that from the latency.
+        let secret = match self.mode {
+            LoadMode::Embed | LoadMode::Roundtrip => self.data.secret.content(),
+            LoadMode::Extract | LoadMode::Commit => Cow::from(&self.image_secret),
+        };
+        let mut sample = Sample::new(id, due);
+        sample.outcome = self.exchange(&mut sample, &secret).unwrap_or_else(|error| {
+            let is_last = |server: &Server| Some(server.url()) == error.last.server();
+            sample.server = self.client.servers().iter().position(is_last);
+            sample.attempts = sample.attempts.max(error.attempts);
+            Outcome::Failed { cause: error.last.to_string(), is_unknown: error.outcome_unknown }
+        });
+        sample.completed = clock::now();
+        sample
+    }
+
+    fn exchange(&self, sample: &mut Sample, secret: &[u8]) -> Result<Outcome, RetryError> {
+        let image = match self.mode {
+            LoadMode::Commit => {
+                let record = sample.add(self.client.commit(&sample.id))?;
+                return Ok(Outcome::Committed(record.stego_sha256));
+            }
+            LoadMode::Embed => {
+                return Ok(Outcome::Embedded(sample.add(self.embed(&sample.id, secret))?));
+            }
+            LoadMode::Roundtrip => &sample.add(self.embed(&sample.id, secret))?,
+            LoadMode::Extract => &self.image,
+        };
+        let extracted =
+            sample.add(self.client.extract_bytes(image, self.data.passphrase.as_deref()))?;
+        if extracted == secret {
+            return Ok(Outcome::Extracted);
+        }
+        let cause = "the extracted secret differs from the embedded one".to_owned();
+        Ok(Outcome::Failed { cause, is_unknown: false })
+    }
+
+    fn embed(&self, id: &RecordId, secret: &[u8]) -> RetryResult<Vec<u8>> {
+        let request = EmbedRequest {
+            secret,
+            cover: self.data.cover.as_deref(),
+            passphrase: self.data.passphrase.as_deref(),
+            method: self.data.method,
+            ..EmbedRequest::default()
+        };
+        self.client.embed_image(id, &request)
+    }
 }

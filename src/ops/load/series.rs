@@ -17,8 +17,6 @@ pub struct TimeBucket {
     pub p90_ms: Option<f64>,
     pub p99_ms: Option<f64>,
     pub max_ms: Option<f64>,
-    /// The last known leader in this bucket.
-    pub leader: Option<String>,
 }
 
 /// Contiguous time buckets. Requests are bucketed by completion time.
@@ -45,8 +43,7 @@ impl TimeSeries {
         while self.closed.len() < current.min(self.rows_max) {
             self.closed.push(self.snapshot());
             let t_s = self.interval.as_secs_f64() * self.closed.len() as f64;
-            self.open =
-                TimeBucket { t_s, leader: self.open.leader.take(), ..TimeBucket::default() };
+            self.open = TimeBucket { t_s, ..TimeBucket::default() };
             self.latencies.clear();
         }
     }
@@ -58,14 +55,6 @@ impl TimeSeries {
 
     pub(crate) fn failure(&mut self) {
         self.open.failed += 1;
-    }
-
-    pub(super) fn set_leader(&mut self, leader: Option<String>) {
-        self.open.leader = leader;
-    }
-
-    pub(super) fn leader(&self) -> Option<String> {
-        self.open.leader.clone()
     }
 
     pub(super) fn last_closed(&self) -> Option<&TimeBucket> {
@@ -102,7 +91,6 @@ mod tests {
     #[test]
     fn rows_are_contiguous_and_bounded() {
         let mut timeline = TimeSeries::new(100 * MS, 4);
-        timeline.set_leader(Some("n1".into()));
         timeline.success(7 * MS);
         timeline.advance(250 * MS);
         timeline.failure();
@@ -110,7 +98,6 @@ mod tests {
         let counts: Vec<(u64, u64)> = rows.iter().map(|row| (row.ok, row.failed)).collect();
         assert_eq!(counts, [(1, 0), (0, 0), (0, 1)]);
         assert!((rows[2].t_s - 0.2).abs() < 1e-9);
-        assert!(rows.iter().all(|row| row.leader.as_deref() == Some("n1")));
         assert!((rows[0].max_ms.unwrap() - 7.0).abs() < 0.1 && rows[1].max_ms.is_none());
         timeline.advance(9000 * MS);
         assert_eq!(timeline.rows().len(), 4);

@@ -68,14 +68,7 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     tracing::info!(keys, by, "restored watermark keys from a backup");
     let node = admin.service.deps().node.clone();
     let done = "the watermark keys are in the ledger".to_owned();
-    Ok(reply::ok(&AdminResponse {
-        node,
-        done,
-        acts_after_ms: None,
-        transfer: None,
-        invitation: None,
-        join: None,
-    }))
+    Ok(reply::ok(&AdminResponse { node, done, transfer: None, invitation: None, join: None }))
 }
 
 /// Erases a recipient's name.
@@ -180,7 +173,6 @@ async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
     let mut response = reply::ok(&AdminResponse {
         node: outcome.by.unwrap_or_else(|| admin.service.deps().node.clone()),
         done: outcome.message,
-        acts_after_ms: outcome.acts_after_ms,
         transfer: outcome.transfer,
         invitation: outcome.invitation,
         join: outcome.join,

@@ -229,6 +229,8 @@ fn member_contacts(replica: &Replica, invited: &NodeName) -> Vec<Contact> {
 }
 
 async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
+    let requested = clock::now();
+    let old_term = consensus.view().term;
     let result = retry_while_ineligible(|| consensus.transfer_leadership(to)).await;
     let transferred = result.inspect_err(|error| {
         if *error != TransferError::NotLeader {
@@ -241,6 +243,8 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
     let message = if from == to {
         format!("{to} is already the leader in term {term}")
     } else {
+        let took_ms = clock::millis(requested.elapsed());
+        replica.links.history().record(old_term, Fact::RequestedTransfer { took_ms });
         replica.report_transfer(&transferred, "admin request");
         format!("{from} transferred leadership to {to} in term {term}")
     };
@@ -435,20 +439,20 @@ impl AdminExecutor {
         }
         let term = replica.views.borrow().term;
         histories::record_fault(replica, replica.config.id.clone(), request.action, term);
-        if process_fault.is_some() {
-            histories::announce_fault(replica, request.action).await;
-        }
-        let write_guard = process_fault.map(|fault| self.begin_after_response(fault));
-        Ok(AdminOutcome { acts_after_ms: Some(0), write_guard, ..message.into() })
+        let write_guard =
+            process_fault.map(|fault| self.begin_after_response(fault, request.action));
+        Ok(AdminOutcome { write_guard, ..message.into() })
     }
 
     /// Begins `fault` once the response with the returned guard is written.
-    fn begin_after_response(&self, fault: ProcessFault) -> WriteGuard {
+    fn begin_after_response(&self, fault: ProcessFault, action: FaultAction) -> WriteGuard {
         let (guard, written) = WriteGuard::new();
         let executor = self.clone();
         self.replica.rt.spawn_until_stop("process fault", async move {
             // After the timeout, the fault begins all the same.
             let _ = tokio::time::timeout(RESPONSE_WRITE_TIMEOUT, written).await;
+            // The timeline counts from this notice, so nothing slow may come between it and the fault.
+            histories::announce_fault(&executor.replica, action).await;
             if let Err(cause) = executor.begin(fault).await {
                 tracing::error!(%cause, "the injected fault could not begin");
             }

@@ -46,7 +46,7 @@ pub fn record_fault(replica: &Replica, node: NodeName, action: FaultAction, term
 }
 
 /// Tells the peers that this process is about to stop, and waits until one of them knows. Without that,
-/// a replay begins when the others notice the fault.
+/// the timeline begins when the others notice the fault.
 pub async fn announce_fault(replica: &Replica, action: FaultAction) {
     let view = Arc::clone(&replica.views.borrow());
     let mut calls = FuturesUnordered::new();

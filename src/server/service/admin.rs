@@ -45,9 +45,6 @@ impl AdminOp {
 pub struct AdminOutcome {
     /// A human-readable description.
     pub message: String,
-    /// How long after this outcome a fault begins, if one was requested.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub acts_after_ms: Option<u64>,
     /// Details of the leadership transfer, if one was requested.
     pub transfer: Option<TransferReport>,
     /// The node that executed the operation, if it was forwarded.

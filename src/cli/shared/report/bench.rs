@@ -1,14 +1,12 @@
 //! The report of `bench`. Begin with [`html()`].
 
-use std::collections::BTreeMap;
-
 use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
-use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
+use stegcluster_ops::load::report::{NodeLossReport, NodeReport};
 use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::frame::facts;
 
@@ -95,10 +93,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
                     .collect_vec(),
             ),
         ],
-        results: html! {
-            (breakdown("Node", &report.per_node))
-            @if report.by_mode.len() > 1 { (breakdown("Request", &report.by_mode)) }
-        },
+        results: nodes(report),
         chart: chart(report, slices),
         details: details(report),
     };
@@ -175,13 +170,16 @@ fn details(report: &BenchReport) -> Markup {
     }
 }
 
-fn breakdown(subject: &str, groups: &BTreeMap<String, GroupReport>) -> Markup {
-    let row = |(name, group): (&String, &GroupReport)| {
-        let latency = &group.latency_ms;
-        let counts = [name.clone(), group.ok.to_string(), group.failed.to_string()];
+fn nodes(report: &BenchReport) -> Markup {
+    let row = |(name, node): (&String, &NodeReport)| {
+        let latency = &node.latency_ms;
+        let counts = [name.clone(), node.ok.to_string(), node.failed.to_string()];
         counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(format_ms)).collect()
     };
-    table(&[subject, "Succeeded", "Failed", "Median", "99 %", "Slowest"], groups.iter().map(row))
+    table(
+        &["Node", "Succeeded", "Failed", "Median", "99 %", "Slowest"],
+        report.per_node.iter().map(row),
+    )
 }
 
 #[cfg(test)]

@@ -18,7 +18,10 @@ const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of rec
     node for each record whose write was acknowledged, that is, confirmed to its client.";
 
 const COLUMNS: [(&str, &str); 5] = [
-    ("Leader", "The leader before the fault, and after it."),
+    (
+        "Leader",
+        "The leader before the fault, and after it. Between faults, the drill transfers leadership until every voter has failed once.",
+    ),
     ("Elected", "From the fault until another node had won the election."),
     (
         "Pause",
@@ -34,7 +37,7 @@ const COLUMNS: [(&str, &str); 5] = [
 /// Returns the page.
 pub fn html(report: &DrillReport) -> String {
     let counts = report.summary.counts;
-    let failed = counts.failed + counts.unknown;
+    let failed = counts.failed;
     let verdict = match report.verdict() {
         Verdict::Passed if report.summary.acked == 0 => "passed, but no record was checked",
         Verdict::Interrupted if report.summary.acked == 0 => {
@@ -42,7 +45,6 @@ pub fn html(report: &DrillReport) -> String {
         }
         Verdict::Passed => "passed, and no record was lost",
         Verdict::Interrupted => "interrupted, and no record was lost",
-        Verdict::TargetMissed => "failed, because a target was missed",
         Verdict::Unfinished => "failed, because the cluster did not recover",
         Verdict::Unsafe => "failed, because a guarantee was broken",
     };
@@ -54,7 +56,7 @@ pub fn html(report: &DrillReport) -> String {
         run: Run {
             started_unix_ms: report.started_unix_ms,
             version: report.config.version,
-            is_temporary: report.config.local,
+            is_temporary: report.config.plan.local,
             nodes: &report.config.nodes,
             servers: &report.config.servers,
             load: describe_load(report),
@@ -97,7 +99,7 @@ fn findings(report: &DrillReport) -> Vec<String> {
             summary.lost, summary.duplicated
         ),
     });
-    let failed = summary.counts.failed + summary.counts.unknown;
+    let failed = summary.counts.failed;
     if report.config.plan.clients > 0 {
         findings.push(format!(
             "{failed} of the clients' {} requests failed.",
@@ -105,7 +107,6 @@ fn findings(report: &DrillReport) -> Vec<String> {
         ));
     }
     findings.extend(summary.examples.iter().chain(&summary.unfinished).cloned());
-    findings.extend(summary.missed.iter().map(|miss| format!("The run missed its target {miss}.")));
     findings
 }
 
@@ -147,12 +148,10 @@ fn chart(report: &DrillReport) -> Chart<'_> {
             });
         }
     }
-    // Temporary nodes need some time to form their cluster, and the last bucket is incomplete.
-    let all = report.timeline.split_last().map_or(&[][..], |(_, whole)| whole);
-    let first_event_s = events.first().map_or(f64::INFINITY, |event| event.t_s);
-    let idle = all.iter().take_while(|it| it.ok + it.failed == 0 && it.t_s < first_event_s).count();
+    // The last bucket is incomplete.
+    let buckets = report.timeline.split_last().map_or(&[][..], |(_, whole)| whole);
     let bucket_s = report.timeline.get(1).map_or(1.0, |second| second.t_s);
-    Chart { buckets: &all[idle.saturating_sub(1)..], bucket_s, rate_rps: None, events }
+    Chart { buckets, bucket_s, rate_rps: None, events }
 }
 
 fn results(report: &DrillReport) -> Markup {
@@ -185,7 +184,7 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
         format_ms(times.elected_ms),
         format_ms(times.pause_ms),
         format_ms(times.caught_up_ms),
-        (iteration.failed + iteration.unknown).to_string(),
+        iteration.failed.to_string(),
     ]
 }
 
@@ -214,7 +213,9 @@ fn checks(report: &DrillReport) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::failover::{Cause, Evidence, Fault, Timeline, Times};
+    use stegcluster_api::failover::{
+        AlignedHistory, Fact, NodeHistory, Observation, Timeline, Times,
+    };
     use stegcluster_ops::drill::DrillPlan;
     use stegcluster_ops::drill::report::{DrillConfig, DrillSummary};
     use stegcluster_ops::drill::timeline::times;
@@ -224,16 +225,22 @@ mod tests {
 
     fn failover(elect_ms: Option<f64>) -> IterationReport {
         let new_leader = elect_ms.map(|_| "n2".to_owned());
-        let old_leader = &"n1".parse().unwrap();
-        let faults = &[Fault {
-            node: "n1".parse().unwrap(),
-            cause: Cause::Crash,
-            at_ms: 0.0,
-            requested_ms: 0.0,
-        }];
-        let evidence =
-            Evidence { old_leader, old_term: 1, faults, histories: &[], acks_ms: Some(&[30.0]) };
-        let mut timeline = Timeline::new(evidence).unwrap();
+        let leader = "n1".parse().unwrap();
+        let refused = Fact::FailedProbe {
+            leader,
+            attempt: 1,
+            is_refused: true,
+            took_ms: 0.0,
+            silent_ms: 0.0,
+        };
+        let node = "n2".parse().unwrap();
+        let observations = vec![
+            Observation { at_ms: 0.0, term: 1, fact: refused },
+            Observation { at_ms: 20.0, term: 2, fact: Fact::Leader("n2".parse().unwrap()) },
+        ];
+        let history = NodeHistory { node, process: 1, now_ms: 0.0, observations };
+        let mut timeline =
+            Timeline::with_probe(1, &[AlignedHistory::new(history, 0.0, 0.0)], &[30.0]).unwrap();
         timeline.times =
             Times { elected_ms: elect_ms, caught_up_ms: Some(1234.0), ..timeline.times };
         let measurement = Measurement(Some(timeline));
@@ -251,8 +258,8 @@ mod tests {
             DrillSummary { times: times(iterations.iter()), acked: 9, ..Default::default() };
         let nodes = vec!["n1".to_owned()];
         let servers = vec!["http://10.0.0.1:8081".to_owned()];
-        let config =
-            DrillConfig { local, nodes, servers, plan: DrillPlan::default(), version: "1.2.3" };
+        let plan = DrillPlan { local, ..DrillPlan::default() };
+        let config = DrillConfig { nodes, servers, plan, version: "1.2.3" };
         let started_unix_ms = 86_400_000;
         DrillReport {
             schema: 1,
@@ -260,7 +267,6 @@ mod tests {
             iterations,
             timeline: Vec::new(),
             summary,
-            seed: 0,
             config,
         }
     }

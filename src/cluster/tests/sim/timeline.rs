@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::failover::{AlignedHistory, ArrowKind, Cause, Evidence, Timeline};
+use stegcluster_api::failover::{AlignedHistory, ArrowKind, Timeline, Times};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::observe::traffic::TrafficWatch;
@@ -122,14 +122,16 @@ fn count_requests(cluster: &Cluster) -> Vec<(NodeName, TrafficWatch)> {
 }
 
 /// Checks each arrow against the counters of the links, which know nothing of the histories.
-fn check_arrows(timeline: &Timeline, sent: &RequestCounts, cause: Cause) {
+fn check_arrows(timeline: &Timeline, sent: &RequestCounts, fault: &Fault) {
     let mut unused = sent.clone();
     let mut unanswered = Vec::new();
     for arrow in &timeline.arrows {
         assert!((0.0..=arrow.arrived_ms).contains(&arrow.sent_ms), "{arrow:?}");
         let kind = match arrow.kind {
             // No counter has refused connections.
-            ArrowKind::FailedProbe if matches!(cause, Cause::Crash | Cause::FullDisk) => continue,
+            ArrowKind::FailedProbe if matches!(fault, Fault::Kill(_) | Fault::FailingDisk(_)) => {
+                continue;
+            }
             ArrowKind::FailedProbe => RpcKind::Probe,
             ArrowKind::SuspicionPoll => RpcKind::SuspicionPoll,
             ArrowKind::Transfer => RpcKind::Transfer,
@@ -154,17 +156,16 @@ fn check_arrows(timeline: &Timeline, sent: &RequestCounts, cause: Cause) {
     assert!(timeline.arrows.iter().any(|arrow| arrow.kind == ArrowKind::Vote), "{timeline:#?}");
 }
 
-async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause) {
+async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault) {
     for (index, host) in (0..).zip(&cluster.hosts) {
         process::set_clock(host.ip, (index - 1) * 5 * HOUR_MS);
     }
-    let old_leader = &cluster.hosts[victim].name;
     let old_term = view(&cluster.hosts[victim]).unwrap().term;
     let survivor = &cluster.hosts[(victim + 1) % cluster.hosts.len()];
     let mut watches = count_requests(cluster);
     let began = clock::now();
     fault.begin(cluster).await;
-    if cause == Cause::Transfer {
+    if matches!(fault, Fault::ClockJump(..)) {
         let host = &cluster.hosts[victim];
         let consensus = host.running().unwrap().replica.consensus.get().unwrap().clone();
         drop(process::spawn_on(host.ip, async move { consensus.transfer_leadership(None).await }));
@@ -193,36 +194,23 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     let is_near = |ms: Option<f64>, true_ms: f64, tolerance_ms| {
         ms.is_some_and(|ms| (ms - true_ms).abs() <= tolerance_ms)
     };
-    let faults = &[stegcluster_api::failover::Fault {
-        node: old_leader.clone(),
-        cause,
-        at_ms: 0.0,
-        requested_ms: 0.0,
-    }];
-    let timeline = |histories| {
-        Timeline::new(Evidence {
-            old_leader,
-            old_term: old_term.0,
-            faults,
-            histories,
-            acks_ms: Some(&acks_ms),
-        })
-        .unwrap()
-    };
+    let timeline = |histories| Timeline::with_probe(old_term.0, histories, &acks_ms).unwrap();
 
     let exact = histories(cluster, began, 0.0);
     let measured = timeline(&exact);
     let context = format!("{fault:?}: {truth:?}, {acks_ms:?}, {measured:?}");
-    assert!(is_near(measured.times.elected_ms, truth.elected_ms, TOLERANCE_MS), "{context}");
+    let since_fault = |ms: Option<f64>| ms.map(|ms| ms + measured.origin_ms);
+    let Times { elected_ms, caught_up_ms, .. } = measured.times;
+    assert!(is_near(since_fault(elected_ms), truth.elected_ms, TOLERANCE_MS), "{context}");
     // A node applies the entries that it has missed in a few batches.
-    assert!(is_near(measured.times.caught_up_ms, truth.caught_up_ms, WRITE_MS_MAX), "{context}");
-    let resumed_ms = measured.pauses.first().map(|pause| pause.to_ms);
-    if !matches!(cause, Cause::Stop | Cause::SlowDisk | Cause::Transfer) {
+    assert!(is_near(since_fault(caught_up_ms), truth.caught_up_ms, WRITE_MS_MAX), "{context}");
+    let resumed_ms = since_fault(measured.pauses.first().map(|pause| pause.to_ms));
+    if !matches!(fault, Fault::Stop(_) | Fault::StuckDisk(_) | Fault::ClockJump(..)) {
         assert!(is_near(resumed_ms, truth.first_commit_ms, WRITE_MS_MAX), "{context}");
     }
-    check_arrows(&measured, &sent, cause);
+    check_arrows(&measured, &sent, &fault);
 
-    // Without an observer, the nodes must find the time of the fault themselves.
+    // Without a probe, the pause lasts until the first commit.
     let found = Timeline::of_election(truth.term, &exact).unwrap();
     let context = format!("{fault:?}: {truth:?}, {found:?}");
     let since_fault = |ms: Option<f64>| ms.map(|ms| ms + found.origin_ms);
@@ -241,15 +229,9 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
 
     for error_ms in [-30.0, 30.0] {
         let misplaced = histories(cluster, began, error_ms);
-        let timeline = Timeline::new(Evidence {
-            old_leader,
-            old_term: old_term.0,
-            faults,
-            histories: &misplaced,
-            acks_ms: None,
-        });
-        let timeline = timeline.unwrap();
-        check_arrows(&timeline, &sent, cause);
+        let timeline = Timeline::of_election(truth.term, &misplaced).unwrap();
+        assert!(is_near(timeline.times.elected_ms, elected_ms.unwrap(), 1e-6), "{timeline:?}");
+        check_arrows(&timeline, &sent, &fault);
         let step_ms =
             |words| timeline.steps.iter().find(|it| it.label.contains(words)).unwrap().at_ms;
         assert!(
@@ -262,19 +244,19 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     cluster.hosts.iter().for_each(|host| process::set_clock(host.ip, 0));
 }
 
-fn fault_of(kind: usize, leader: usize) -> (Fault, Cause) {
+fn fault_of(kind: usize, leader: usize) -> Fault {
     [
-        (Fault::Kill(leader), Cause::Crash),
-        (Fault::Stop(leader), Cause::Stop),
-        (Fault::PowerOff(leader), Cause::Silence),
-        (Fault::Freeze(leader), Cause::Freeze),
-        (Fault::Isolate(leader), Cause::Isolation),
-        (Fault::BlockInbound(leader), Cause::Isolation),
-        (Fault::BlockOutbound(leader), Cause::Isolation),
-        (Fault::StuckDisk(leader), Cause::SlowDisk),
-        (Fault::FailingDisk(leader), Cause::FullDisk),
+        Fault::Kill(leader),
+        Fault::Stop(leader),
+        Fault::PowerOff(leader),
+        Fault::Freeze(leader),
+        Fault::Isolate(leader),
+        Fault::BlockInbound(leader),
+        Fault::BlockOutbound(leader),
+        Fault::StuckDisk(leader),
+        Fault::FailingDisk(leader),
         // A transfer is no fault, so this one does nothing.
-        (Fault::ClockJump(leader, 0), Cause::Transfer),
+        Fault::ClockJump(leader, 0),
     ][kind]
         .clone()
 }
@@ -284,8 +266,7 @@ fn timeline_of_each_fault_is_true_although_the_clocks_differ_by_hours() {
     for hosts in [3, 5] {
         for kind in 0..10 {
             with_seeds(3, hosts, move |cluster, leader| async move {
-                let (fault, cause) = fault_of(kind, leader);
-                check(&cluster, leader, fault, cause).await;
+                check(&cluster, leader, fault_of(kind, leader)).await;
             });
         }
     }

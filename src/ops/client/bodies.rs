@@ -6,7 +6,6 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
 use stegcluster_platform::clock;
-use stegcluster_types::OutputFormat;
 
 use super::EmbedRequest;
 use super::transport::RawRequest;
@@ -37,18 +36,12 @@ pub(super) fn embed_form(
     request: &EmbedRequest<'_>,
 ) -> RawRequest {
     // Send the options first, so that a streaming server has them before the files.
-    let mut form = MultipartForm::new()
-        .text("method", request.method)
-        .text("bits", request.bits)
-        .text("format", Some(request.format).filter(|format| *format != OutputFormat::Auto))
-        .text("metadata", request.metadata)
-        .text("report", request.report.then_some(true))
-        .text("robust", request.robust.then_some(true))
-        .text("passphrase", request.passphrase);
+    let mut form =
+        MultipartForm::new().text("method", request.method).text("passphrase", request.passphrase);
     if let Some(cover) = request.cover {
         form = form.file("cover", cover);
     }
-    let form = form.named_file("file", request.name.unwrap_or_default(), request.secret);
+    let form = form.named_file("file", "", request.secret);
     identified(form.post("/api/v1/embed"), run, id)
 }
 

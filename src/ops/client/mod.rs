@@ -54,7 +54,7 @@ use stegcluster_api::trace::TraceResponse;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_types::{Background, CopyFormat, Metadata, Method, OutputFormat};
+use stegcluster_types::{Background, CopyFormat, Metadata, Method};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
 
@@ -118,22 +118,11 @@ pub type ClientResult<T> = Result<T, ClientError>;
 #[derive(Clone, Copy, Default)]
 pub struct EmbedRequest<'a> {
     pub secret: &'a [u8],
-    /// The secret's file name, which is embedded with it.
-    pub name: Option<&'a str>,
     /// The cover image file, or `None` for the default cover.
     pub cover: Option<&'a [u8]>,
     pub passphrase: Option<&'a str>,
     /// The embedding method, or `None` to let the node choose.
     pub method: Option<Method>,
-    /// LSBs to use per colour sample, or `None` to let the node choose.
-    pub bits: Option<u8>,
-    pub format: OutputFormat,
-    /// The metadata to keep, or `None` to let the node choose.
-    pub metadata: Option<Metadata>,
-    /// Requests a quality report. Not supported by [`Client::embed_image`].
-    pub report: bool,
-    /// Makes a small secret survive scaling and recompression. Needs a passphrase.
-    pub robust: bool,
 }
 
 /// The parameters of a request for a watermarked copy.

@@ -405,32 +405,15 @@ fn an_embed_sends_its_fields_and_its_key() {
     let good = MockServer::start(vec![respond("200 OK", "", "png")]);
     let client = client(&[&good.server]);
     let request = EmbedRequest {
-        name: None,
         secret: b"the secret",
         cover: Some(b"the cover"),
         passphrase: Some("pass"),
         method: None,
-        bits: Some(2),
-        format: OutputFormat::Jpeg,
-        metadata: Some(Metadata::All),
-        report: true,
-        robust: true,
     };
     assert_eq!(client.embed_image(&id(), &request).unwrap().value, b"png");
     let sent = good.requests().remove(0);
     assert!(sent.starts_with("POST /api/v1/embed HTTP/1.1\r\n"));
-    let parts = [
-        "accept: image/*",
-        "name=\"format\"\r\n\r\njpeg",
-        "name=\"bits\"",
-        "the secret",
-        "the cover",
-        "name=\"passphrase\"",
-        "name=\"metadata\"\r\n\r\nall",
-        "name=\"report\"\r\n\r\ntrue",
-        "name=\"robust\"\r\n\r\ntrue",
-        "key-1",
-    ];
+    let parts = ["accept: image/*", "the secret", "the cover", "name=\"passphrase\"", "key-1"];
     for part in parts {
         assert!(sent.contains(part), "{part} is not in {sent}");
     }

@@ -217,7 +217,6 @@ impl<'a> Requester<'a> {
             cover: self.data.cover.as_deref(),
             passphrase: self.data.passphrase.as_deref(),
             method: self.data.method,
-            ..EmbedRequest::default()
         };
         self.client.embed_image(id, &request)
     }

@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: The cluster keeps serving while a majority is up. Restart the node; `stegcluster doctor` lists other problems.
+          description: The cluster keeps serving while a majority is up. `stegcluster status` says whether the node is stopped or blocked.
       - alert: StegclusterDown
         expr: sum(up{job="stegcluster"}) == 0 or absent(up{job="stegcluster"})
         for: 15s
@@ -23,7 +23,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Writes do not commit
-          description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` names them.
+          description: Too few nodes reach each other or acknowledge entries. `stegcluster status` names them.
       - alert: StegclusterDegraded
         expr: min by (job) (stegcluster_cluster_healthy) == 0
         for: 1m

@@ -34,7 +34,7 @@ tests:
           - exp_labels: {severity: warning, job: stegcluster, instance: n1}
             exp_annotations:
               summary: n1 does not respond
-              description: The cluster keeps serving while a majority is up. Restart the node; `stegcluster doctor` lists other problems.
+              description: The cluster keeps serving while a majority is up. `stegcluster status` says whether the node is stopped or blocked.
   - name: a node is up, but does not replicate
     interval: 5s
     input_series:
@@ -76,7 +76,7 @@ tests:
           - exp_labels: {severity: critical, job: stegcluster}
             exp_annotations:
               summary: Writes do not commit
-              description: Too few nodes reach each other or acknowledge entries. `stegcluster doctor` names them.
+              description: Too few nodes reach each other or acknowledge entries. `stegcluster status` names them.
       - eval_time: 1m
         alertname: StegclusterSolo
         exp_alerts:

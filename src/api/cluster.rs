@@ -74,6 +74,10 @@ pub struct ClusterStatus {
     pub can_lose: u32,
     /// Problems on this node that an operator should fix.
     pub warnings: Vec<String>,
+    /// The one of `warnings` that best explains why this node does not work with all others. Absent
+    /// if none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
     /// True if the node at a peer's address refuses this one. `warnings` says why.
     #[serde(default)]
     pub refused: bool,
@@ -92,6 +96,37 @@ pub struct ClusterStatus {
     /// since. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<NodeName>,
+}
+
+/// A warning that may explain why a node does not work with all others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Obstacle {
+    pub kind: ObstacleKind,
+    pub text: String,
+}
+
+/// How much a node knows about an obstacle.
+/// - `known`: The node has found the cause, such as a wrong address.
+/// - `guessed`: No other node responds, and the text has the usual causes.
+/// - `waiting`: The text says only what the node waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ObstacleKind {
+    Known,
+    Guessed,
+    Waiting,
+}
+
+/// How a request to a node's Raft port has failed.
+/// - `refused`: The connection was refused. Nothing listens there, or a firewall rejects it.
+/// - `silent`: Nothing came back.
+/// - `rejected`: Something responds there, but does not act as that member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LinkFailure {
+    Refused,
+    Silent,
+    Rejected,
 }
 
 /// The authentication that a node requires.
@@ -167,6 +202,13 @@ pub struct NodeStatus {
     /// Why the last request to this node's Raft port failed.
     #[schema(required)]
     pub last_error: Option<String>,
+    /// The kind of `last_error`.
+    #[serde(default)]
+    #[schema(required)]
+    pub link_failure: Option<LinkFailure>,
+    /// True if the reporting node cannot reach this node, but still gets requests from it.
+    #[serde(default)]
+    pub sends_requests: bool,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
     /// The positions of the newest entries of the node's log, oldest first. An entry is committed if its
@@ -317,13 +359,6 @@ pub enum LeaderState {
     Silent,
 }
 
-impl LeaderState {
-    /// Returns true if there is evidence that the leader is dead.
-    pub fn is_suspect(self) -> bool {
-        matches!(self, Self::Suspected | Self::Crashed | Self::Silent)
-    }
-}
-
 display_as_json!(LeaderState);
 
 /// A vote request that was not granted.
@@ -351,13 +386,6 @@ pub enum DenialReason {
     /// The voter had recent contact with a leader.
     HasLeader,
     NoResponse,
-}
-
-impl std::fmt::Display for VoteDenial {
-    /// Writes only the verb of a message such as "n1 denied n2" or "n1 gave no vote to n2".
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(if self.reason == DenialReason::NoResponse { "gave no vote to" } else { "denied" })
-    }
 }
 
 impl ClusterStatus {
@@ -503,22 +531,16 @@ pub fn split_addr(addr: &str) -> (String, u16) {
     (host.to_owned(), port.parse().unwrap_or(0))
 }
 
-/// Response to `GET /cluster/node`: a node's settings and the resources of its machine.
+/// Response to `GET /cluster/node`: where a node keeps its files, and how it was started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
     #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
-    /// The operating system, such as `linux` or `macos`.
-    pub os: String,
     /// The cluster's data format, as far as this node knows. It rises once all members can read the
     /// new one. Null if the node cannot read its ledger yet.
     #[schema(required)]
     pub format: Option<u32>,
-    /// The node's wall clock, in milliseconds since the Unix epoch.
-    pub time_ms: u64,
-    /// Settings that must be equal on all nodes, by their keys in `cluster.yaml`.
-    pub settings: BTreeMap<String, String>,
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
@@ -526,19 +548,6 @@ pub struct NodeReport {
     /// own machine and an admin token get its directory and its flags.
     #[schema(required)]
     pub start_command: Option<String>,
-    /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the
-    /// total size of that file system.
-    #[schema(required)]
-    pub disk_free_bytes: Option<u64>,
-    #[schema(required)]
-    pub disk_bytes: Option<u64>,
-    /// How many files and sockets the process may open. Null means no limit.
-    #[schema(required)]
-    pub open_files_max: Option<u64>,
-    /// What the sandbox of the image decoders lacks on this machine: `Landlock`, `seccomp`, or
-    /// nothing. Null if the node could not check it.
-    #[schema(required)]
-    pub sandbox_lacks: Option<Vec<String>>,
 }
 
 #[cfg(test)]

@@ -73,15 +73,13 @@ pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
 }
 
 /// What to do if other machines cannot reach a node in WSL2.
-pub const WSL_ADVICE: &str = "By default, WSL2 is behind a NAT, and no other machine can reach it. If so, put \
-    networkingMode=mirrored under [wsl2] in .wslconfig, run `wsl --shutdown`, and open the node's two \
-    ports in the Windows firewall. Or forward them with `netsh interface portproxy`, and put the \
-    address of Windows into --peers";
+pub const WSL_ADVICE: &str = "If WSL2 is behind its default NAT, put networkingMode=mirrored under \
+    [wsl2] in .wslconfig, run `wsl --shutdown`, and open the node's two ports in the Windows firewall. \
+    Or forward them with `netsh interface portproxy`, and put the address of Windows into --peers";
 
 /// What to check if no machine in the own subnet responds at all.
-pub const ISOLATION_ADVICE: &str = "check the addresses and the firewalls. If the machines cannot \
-    ping each other, the hotspot or Wi-Fi isolates its clients: turn off its client isolation (AP \
-    isolation), or use another network";
+pub const ISOLATION_ADVICE: &str = "check the addresses and the firewalls, and use another network if \
+    the hotspot or Wi-Fi isolates its clients (AP isolation)";
 
 /// A larger clock error causes a warning. Laptops without NTP often differ by a few seconds.
 pub const CLOCK_ERROR_MS_MAX: u64 = 10_000;

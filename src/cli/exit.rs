@@ -170,17 +170,11 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
         ],
         "status" => &[
             (OK, "healthy"),
-            (FAILED, "the nodes reject the request, or the configuration or the terminal failed"),
+            (FAILED, "the nodes reject the request, or the configuration is not valid"),
             (NEGATIVE, "degraded: a node is down, but the cluster serves"),
             (NO_QUORUM, "no quorum, two leaders of one term, or different clusters"),
         ],
         "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not")],
-        "doctor" => &[
-            (OK, "nothing to do"),
-            (FAILED, "the checks could not run"),
-            (NEGATIVE, "something needs attention, or does not work"),
-            (NO_QUORUM, "the nodes have no quorum, or contradict each other"),
-        ],
         "kill-leader" => &[
             (OK, "a new leader took over"),
             (FAILED, "no new leader in time, none to kill, or the quorum would be lost"),

@@ -25,7 +25,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcomm
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
-use self::admin::{certs, doctor, healthcheck, members, recover, start_over, transfer_leader};
+use self::admin::{certs, healthcheck, members, recover, start_over, transfer_leader};
 use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
 use self::shared::{destination, flag_order, help, interrupt, output, process};
@@ -57,7 +57,6 @@ enum Command {
     // Boxed, because it is much larger than the other variants.
     Serve(Box<serve::ServeArgs>),
     Status(status::StatusArgs),
-    Doctor(doctor::DoctorArgs),
     Healthcheck(healthcheck::HealthcheckArgs),
     KillLeader(kill_leader::KillLeaderArgs),
     Members(members::MembersArgs),
@@ -196,7 +195,6 @@ impl Command {
         match self {
             Self::Serve(args) => serve::run(&args),
             Self::Status(args) => status::run(args),
-            Self::Doctor(args) => doctor::run(args),
             Self::Healthcheck(args) => Ok(healthcheck::run(&args)),
             Self::KillLeader(args) => kill_leader::run(args),
             Self::Members(args) => members::run(args),

@@ -66,10 +66,7 @@ impl Default for Settings {
 }
 
 /// Returns the text of each setting in these sections, by its key.
-pub fn section_values(
-    timings: Timings,
-    snapshots: SnapshotConfig,
-) -> BTreeMap<&'static str, String> {
+fn section_values(timings: Timings, snapshots: SnapshotConfig) -> BTreeMap<&'static str, String> {
     let sections = serde_json::json!({"timings": timings, "snapshots": snapshots});
     let entry = |key: &'static str| {
         let (section, name) = key.split_once('.')?;

@@ -274,8 +274,13 @@ pub fn start_advice() -> String {
              cluster has formed, {}",
             invite_advice("NAME")
         ),
-        [] => "To start a node, run `stegcluster serve`, with --id and --peers for a node list"
+        [] => "To start a node, run `stegcluster serve`, with --id and --peers for a node list, or with \
+               --local 3 for a trial on this machine"
             .to_owned(),
+        nodes @ [_, _, ..] if nodes.iter().all(|node| node.state == DataState::Present) => format!(
+            "To start your nodes, run `stegcluster serve --id NAME` for each of {}",
+            nodes.iter().filter_map(|node| node.name.as_ref()).join(", ")
+        ),
         nodes => advice_for(nodes),
     }
 }

@@ -102,23 +102,4 @@ impl ServeConfig {
         let peers = self.peers.iter().map(|peer| (&peer.name, &peer.http_addr, &peer.raft_addr));
         peers.chain([(&self.id, &self.advertise, &self.raft_advertise)]).sorted()
     }
-
-    /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
-    /// compare them.
-    pub fn shared_settings(&self) -> BTreeMap<String, String> {
-        let mut settings = defaults::section_values(self.timings, self.snapshots);
-        settings.insert("cluster", self.cluster_name.clone());
-        settings.insert("solo_after", values::format_duration_or_never(self.settings.solo_after));
-        settings.insert("peer_auth", self.peer_auth().to_owned());
-        settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
-    }
-
-    /// Returns the name of the peer authentication mode.
-    fn peer_auth(&self) -> &'static str {
-        match (&self.tls, &self.settings.secret_file) {
-            (Some(_), _) => "tls",
-            (None, Some(_)) => "secret",
-            (None, None) => "the cluster's own secret",
-        }
-    }
 }

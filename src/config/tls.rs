@@ -90,10 +90,6 @@ mod tests {
         assert_eq!(tls.ca, PathBuf::from("/ca.pem"));
         assert_eq!(tls.cert, PathBuf::from("/etc/n1/node.pem"));
         assert_eq!((tls.key, tls.client), (PathBuf::from("/etc/n1/node.key"), None));
-        let mode = |settings: &[(&str, &str)]| resolved(settings).unwrap().peer_auth();
-        assert_eq!(mode(&[("tls.dir", "x"), ("secret_file", "y")]), "tls");
-        assert_eq!(mode(&[("secret_file", "y")]), "secret");
-        assert_eq!(mode(&[]), "the cluster's own secret");
     }
 
     #[test]

@@ -318,13 +318,9 @@ pub fn check_sandbox(path: &Path) -> Option<SandboxCheck> {
 }
 
 /// Returns the mechanisms that confine the decoders on this machine, or `None` like
-/// [`check_sandbox`]. The first successful call waits for a child process.
+/// [`check_sandbox`]. Waits for a child process.
 pub fn confinement() -> Option<Confinement> {
-    static KNOWN: OnceLock<Confinement> = OnceLock::new();
-    KNOWN.get().copied().or_else(|| {
-        let check = check_sandbox(EXECUTABLE.get()?)?;
-        Some(*KNOWN.get_or_init(|| check.confinement))
-    })
+    Some(check_sandbox(EXECUTABLE.get()?)?.confinement)
 }
 
 /// Like [`metadata::reduce_xmp`], but in a child process. Returns `None` if that fails.

@@ -4,6 +4,7 @@
 //! nodes, the user's own and those with TLS, and only they get files, names, passphrases and tokens. It
 //! uses the other members that these list as any visitor could.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
     SlowRequestHook, StopSignal, Token, TransportError,
 };
-use crate::health::{self, HealthReport, StatusResult};
+use crate::diagnosis::{ClientPort, Observations};
+use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::quorum;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
@@ -31,7 +33,7 @@ const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 /// The default timeout of one status request.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a node needs to detect an unresponsive peer after a status request.
-const STATUS_DELAY: Duration = Duration::from_millis(700);
+pub const STATUS_DELAY: Duration = Duration::from_millis(700);
 /// How long to wait for a node that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_POLL: Duration = Duration::from_millis(100);
@@ -47,19 +49,28 @@ fn not_found() -> String {
 }
 
 /// Returns what to do if the user's node does not respond, without the last full stop.
-pub fn own_node_advice() -> String {
-    local_node::running().iter().find_map(lost_address_advice).unwrap_or_else(start_advice)
+fn own_node_advice() -> String {
+    local_node::running().iter().find_map(running_node_advice).unwrap_or_else(start_advice)
 }
 
-fn lost_address_advice(node: &LocalNode) -> Option<String> {
-    let ip = node.address.parse::<SocketAddr>().ok()?.ip();
-    if !node.is_trusted || !own_address::is_foreign(ip) {
+/// Returns what to do about a `node` that runs on this host, and does not respond. Returns `None` for
+/// the node of another user.
+fn running_node_advice(node: &LocalNode) -> Option<String> {
+    if !node.is_trusted {
         return None;
     }
-    Some(format!(
-        "Your node runs, but this machine no longer has its address {ip}. Connect that network \
-         again, or restart the node with another --listen"
-    ))
+    Some(match node.address.parse::<SocketAddr>() {
+        Ok(address) if own_address::is_foreign(address.ip()) => format!(
+            "It runs, but this machine no longer has its address {}. Connect that network again, or \
+             restart the node with another --listen",
+            address.ip()
+        ),
+        _ => format!(
+            "Its process exists, so it is still starting, is frozen, or has a firewall in front of {}. \
+             If you have suspended it, resume it with `fg` or `kill -CONT`",
+            node.address
+        ),
+    })
 }
 
 /// The reason why a command cannot use the discovered cluster.
@@ -625,34 +636,106 @@ impl Cluster {
         })
     }
 
-    /// Combines the responses of all servers into one report.
-    pub fn health_report(&self) -> HealthReport {
-        // The status already says why these members are down.
-        let members = self.best().into_iter().flat_map(|best| &best.nodes);
-        let down = members.filter(|node| !node.responds && node.last_error.is_some());
-        let explained = down.filter_map(|node| self.address(node)).collect_vec();
-        let failures = self.failures.iter().filter(|(server, _)| !explained.contains(server));
-        let failures = failures.map(|(_, error)| Err(error.clone()));
+    /// Collects what `status` shows and explains. If no source responds, asks the peers that `known`
+    /// remembers.
+    pub fn observe(&self, known: &Self, timeout: Duration) -> Observations {
+        let failures = self.failures.iter().map(|(_, error)| Err(error.clone()));
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
-        let mut report = health::assess(self.best(), &results);
+        let mut seen = Observations::new(health::assess(self.best(), &results));
+        if self.best().is_none() {
+            if !self.is_reachable()
+                && let Some(unverified) = known.unverified_report(timeout)
+                && unverified.status.is_some()
+            {
+                seen.report = unverified;
+            }
+            seen.no_source = Some(self.explain_no_source(seen.report.verified));
+            return seen;
+        }
+        seen.statuses = self.statuses().cloned().collect();
+        seen.client_ports = self.try_client_ports(timeout);
+        // A leader does not notice that the others cannot connect to it.
+        if seen.report.health == Health::Healthy && seen.broken_link().is_some() {
+            seen.report.health = Health::Degraded;
+        }
+        let members = self.unreachable().filter_map(|node| self.address(node)).collect_vec();
+        let mut strays = self.failures.iter().filter(|(server, _)| !members.contains(server));
+        seen.stray_server = strays.next().map(|(_, error)| error.clone());
         if let Err(DiscoveryError::MembersNeedToken { servers }) = self.require_all_members() {
-            report
-                .errors
-                .push(format!("to see the warnings of all members, add --servers {servers}"));
+            seen.servers_for_token = Some(servers);
         }
+        seen
+    }
+
+    /// Finds out what the client port of each member without a status does. A member that discovery
+    /// has not asked gets the request of a visitor, without a token.
+    fn try_client_ports(&self, timeout: Duration) -> BTreeMap<NodeName, ClientPort> {
+        let members = self.unreachable().filter(|node| !self.lacks_token_for(node));
+        let members =
+            members.filter_map(|node| Some((&node.id, self.address(node)?))).collect_vec();
+        let mut responses: Vec<(Server, StatusResult)> = self
+            .failures
+            .iter()
+            .map(|(server, error)| (server.clone(), Err(error.clone())))
+            .collect();
+        let unasked = members.iter().map(|(_, server)| server.clone());
+        let unasked = unasked.filter(|server| responses.iter().all(|(asked, _)| asked != server));
+        let visited = self.seeds.with_list(unasked).map(|servers| servers.with_token(None));
+        responses.extend(fetch_statuses(visited, timeout));
+        let port = |(name, server): (&NodeName, Server)| {
+            let (_, response) = responses.iter().find(|(asked, _)| *asked == server)?;
+            let port = match response {
+                Ok(status) if status.node.as_ref() == Some(name) && self.includes(status) => {
+                    ClientPort::Responds(Some(Box::new(status.clone())))
+                }
+                Ok(_) => ClientPort::Foreign,
+                Err(error) => ClientPort::after(error),
+            };
+            Some((name.clone(), port))
+        };
+        members.into_iter().filter_map(port).collect()
+    }
+
+    /// Says why no source has sent a status, and what to do. `is_verified` is false if other nodes have.
+    fn explain_no_source(&self, is_verified: bool) -> String {
         if self.is_absent() {
-            report.errors.push(not_found());
-        } else if let Err(error) = self.status()
-            && !matches!(error, DiscoveryError::Unreachable(_) | DiscoveryError::Request(_))
-        {
-            report.errors.push(error.to_string());
+            return not_found();
         }
-        report
+        if let Err(error) = self.status()
+            && self.is_reachable()
+        {
+            return error.to_string();
+        }
+        let is_own = match self.origin {
+            SeedOrigin::StoppedNode(_) => true,
+            SeedOrigin::LocalNode => self.local_nodes().iter().any(|node| node.is_trusted),
+            SeedOrigin::Named | SeedOrigin::DefaultPorts => false,
+        };
+        if is_own {
+            let fact = if is_verified {
+                "your own node does not respond"
+            } else {
+                "Your own node does not respond, so this command could not verify the others"
+            };
+            return format!("{fact}. {}", own_node_advice());
+        }
+        let errors = || self.failures.iter().map(|(_, error)| error);
+        let all_are = |wanted: ClientPort| errors().all(|error| ClientPort::after(error) == wanted);
+        let advice = if !is_verified {
+            "This command could not verify the others, so name one that you trust with --servers"
+        } else if all_are(ClientPort::Refuses) {
+            "Nothing listens there, so start the nodes, or correct the addresses"
+        } else if all_are(ClientPort::Hangs) {
+            "The process there is frozen or overloaded, so resume it with `kill -CONT`, or restart it"
+        } else {
+            "Run `stegcluster status` on a node's own machine, which shows whether the node runs"
+        };
+        format!("{}. {advice}", errors().join("; "))
     }
 
     /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if there
     /// are no such peers.
-    pub fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
+    fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
         let peers: Vec<Server> = match &self.origin {
             SeedOrigin::StoppedNode(node) => node.peers.iter().flat_map(|it| it.parse()).collect(),
             _ => self.best()?.nodes.iter().filter_map(|node| self.address(node)).collect(),
@@ -670,7 +753,7 @@ impl Cluster {
     }
 
     /// Returns the nodes that run on this host, of any cluster.
-    pub fn local_nodes(&self) -> &[LocalNode] {
+    fn local_nodes(&self) -> &[LocalNode] {
         self.local_nodes.get_or_init(local_node::running)
     }
 
@@ -817,7 +900,11 @@ mod tests {
         for (address, is_lost) in [("203.0.113.9:8081", true), ("127.0.0.1:8081", false)] {
             let node =
                 LocalNode { address: address.into(), is_trusted: true, ..LocalNode::default() };
-            assert_eq!(lost_address_advice(&node).is_some(), is_lost, "{address}");
+            assert_eq!(
+                running_node_advice(&node).unwrap().contains("--listen"),
+                is_lost,
+                "{address}"
+            );
         }
     }
 
@@ -906,17 +993,39 @@ mod tests {
     }
 
     #[test]
-    fn error_of_a_member_is_left_out_if_the_status_explains_it() {
+    fn cluster_is_degraded_if_a_follower_cannot_reach_its_healthy_leader() {
+        let mut cluster = cluster(&[(LOCAL, true), (REMOTE, true)], &[]);
+        let rows = ["n1", "n2"].map(|name| NodeStatus {
+            responds: true,
+            ..NodeStatus::unknown(name.parse().unwrap(), "203.0.113.9:8081", "")
+        });
+        for ((_, status), own) in cluster.nodes.iter_mut().zip(&rows) {
+            status.node = Some(own.id.clone());
+            status.leader_id = Some(rows[0].id.clone());
+            status.healthy = true;
+            status.nodes = rows.to_vec();
+        }
+        let health = |it: &Cluster| it.observe(it, STATUS_TIMEOUT).report.health;
+        assert_eq!(health(&cluster), Health::Healthy);
+        let leader = &mut cluster.nodes[1].1.nodes[0];
+        leader.responds = false;
+        leader.link_failure = Some(stegcluster_api::cluster::LinkFailure::Silent);
+        assert_eq!(health(&cluster), Health::Degraded);
+    }
+
+    #[test]
+    fn error_of_a_member_is_not_that_of_a_stray_server() {
         let mut cluster = cluster(&[(LOCAL, true)], &[]);
-        let mut down =
+        let down =
             NodeStatus::unknown("n2".parse().unwrap(), REMOTE.trim_start_matches("http://"), "");
-        down.last_error = Some("refused".into());
-        cluster.nodes[0].1.nodes.push(down);
+        cluster.nodes[0].1.nodes.push(down.clone());
         for url in [REMOTE, OTHER] {
             let error =
                 ClientError::NotSent { server: url.to_owned(), cause: TransportError::Refused };
             cluster.failures.push((url.parse().unwrap(), error));
         }
-        assert_eq!(cluster.health_report().errors, [format!("{OTHER}: connection refused")]);
+        let seen = cluster.observe(&cluster, STATUS_TIMEOUT);
+        assert_eq!(seen.client_ports, [(down.id, ClientPort::Refuses)].into());
+        assert_eq!(seen.stray_server.unwrap().to_string(), format!("{OTHER}: connection refused"));
     }
 }

@@ -34,8 +34,6 @@ pub struct HealthReport {
     pub status: Option<ClusterStatus>,
     /// The nodes that respond to this host, but not to the node whose status counts.
     pub isolated: Vec<NodeName>,
-    /// One message for each disagreement between nodes.
-    pub disagreements: Vec<String>,
     /// Errors from this host's status requests. They do not affect `health`.
     pub errors: Vec<String>,
 }
@@ -60,7 +58,6 @@ pub fn assess(best: Option<&ClusterStatus>, results: &[StatusResult]) -> HealthR
         health: best.map_or(Health::Unreachable, |best| classify(best, &statuses)),
         verified: true,
         status,
-        disagreements: best.map(|best| disagreements(best, &statuses)).unwrap_or_default(),
         errors: errors.map(ToString::to_string).collect(),
     }
 }
@@ -110,6 +107,7 @@ fn without_text(status: ClusterStatus) -> ClusterStatus {
         leader_address: status.leader_address.filter(|it| it.parse::<Endpoint>().is_ok()),
         healthy: false,
         warnings: Vec::new(),
+        obstacle: None,
         nodes: status.nodes.into_iter().map(strip).collect(),
         invited: Vec::new(),
         lost_data: Vec::new(),
@@ -130,7 +128,7 @@ pub fn most_current<'a>(
 }
 
 /// Returns the overall health. The other `statuses` can make it worse than `best` says, but no better.
-pub fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
+fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
     let settled = || best.healthy && statuses.iter().all(|status| status.quorum);
     if has_conflict(statuses) {
         Health::Conflict
@@ -176,6 +174,8 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             // A node has no link to itself, so take the one that another node has measured.
             link: node.link.or_else(|| measured_link(node, statuses)),
             last_error: node.last_error.clone(),
+            link_failure: node.link_failure,
+            sends_requests: node.sends_requests,
             healthy: node.healthy && own.healthy,
             // Peers that refuse a node cannot tell that it runs.
             responds: node.responds || report.is_some_and(|status| status.refused),
@@ -216,65 +216,6 @@ fn measured_link(node: &NodeStatus, statuses: &[&ClusterStatus]) -> Option<LinkS
     reports.filter(|report| report.id == node.id).find_map(|report| report.link)
 }
 
-/// Lists disagreements about the cluster id, leader, voters, ledger and connectivity.
-fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<String> {
-    let mut messages = Vec::new();
-    let name =
-        |status: &ClusterStatus| status.node.as_ref().map_or("?".into(), ToString::to_string);
-    let reference = name(best);
-    let leader = |status: &ClusterStatus| {
-        let leader = status.leader_id.as_ref().map_or("nobody".into(), ToString::to_string);
-        format!("{leader} leads, in term {}", status.term)
-    };
-    let voters = |status: &ClusterStatus| {
-        status.nodes.iter().filter(|node| node.voter).map(|node| &node.id).join(", ")
-    };
-    // An injected fault explains why a node has another leader, and why links fail.
-    let is_cut = |id: &NodeName| {
-        statuses
-            .iter()
-            .filter_map(|it| it.own())
-            .any(|own| own.id == *id && !own.cut_links.is_empty())
-    };
-    let is_explained = |status: &ClusterStatus| status.node.as_ref().is_some_and(is_cut);
-    for status in statuses.iter().copied().filter(|status| status.node != best.node) {
-        let other = name(status);
-        if status.cluster_uuid.is_some() && status.cluster_uuid != best.cluster_uuid {
-            messages.push(format!("{other} belongs to another cluster than {reference}"));
-            continue;
-        }
-        if (&status.leader_id, status.term) != (&best.leader_id, best.term)
-            && !is_explained(status)
-            && !is_explained(best)
-        {
-            let ours = leader(best);
-            let theirs = leader(status);
-            messages
-                .push(format!("{reference} reports that {ours}; {other} reports that {theirs}"));
-        }
-        if voters(status) != voters(best) {
-            let ours = voters(best);
-            let theirs = voters(status);
-            messages.push(format!("{reference} has the voters {ours}; {other} has {theirs}"));
-        }
-    }
-    for [a, b] in diverged_ledgers(statuses) {
-        messages.push(format!("the ledgers of {} and {} differ", a.id, b.id));
-    }
-    for status in statuses.iter().filter(|status| !is_explained(status)) {
-        let reporter = name(status);
-        let up = |id| statuses.iter().any(|status| status.node.as_ref() == Some(id));
-        // Both nodes responded to this host. If one cannot reach the other, their link is broken.
-        for node in
-            status.nodes.iter().filter(|node| !node.healthy && up(&node.id) && !is_cut(&node.id))
-        {
-            let Some(last_error) = &node.last_error else { continue };
-            messages.push(format!("{reporter} cannot reach {}: {last_error}", node.id));
-        }
-    }
-    messages
-}
-
 /// Returns true if a term has two leaders, or if cluster ids or ledgers differ.
 fn has_conflict(statuses: &[&ClusterStatus]) -> bool {
     let same_cluster = statuses.iter().filter_map(|status| status.cluster_uuid).all_equal();
@@ -283,12 +224,12 @@ fn has_conflict(statuses: &[&ClusterStatus]) -> bool {
     let leaders = statuses.iter().filter_map(|status| status.own());
     let leaders = leaders.filter(|own| own.role == Role::Leader && own.mode == NodeMode::Normal);
     let mut terms = leaders.unique_by(|own| (own.term, &own.id)).map(|own| own.term);
-    !same_cluster || !terms.all_unique() || !diverged_ledgers(statuses).is_empty()
+    !same_cluster || !terms.all_unique() || have_diverged(statuses)
 }
 
-/// Returns the pairs of nodes whose ledgers have the same length but different hashes.
-fn diverged_ledgers<'a>(statuses: &[&'a ClusterStatus]) -> Vec<[&'a NodeStatus; 2]> {
+/// Returns true if two ledgers have the same length but different hashes.
+pub(crate) fn have_diverged(statuses: &[&ClusterStatus]) -> bool {
     let nodes = statuses.iter().filter_map(|status| status.own());
-    let pairs = nodes.filter(|node| node.ledger_head.is_some()).array_combinations();
-    pairs.filter(|[a, b]| a.records == b.records && a.ledger_head != b.ledger_head).collect()
+    let mut pairs = nodes.filter(|node| node.ledger_head.is_some()).array_combinations();
+    pairs.any(|[a, b]| a.records == b.records && a.ledger_head != b.ledger_head)
 }

@@ -3,8 +3,8 @@
 
 pub mod advice;
 pub mod client;
+pub mod diagnosis;
 pub mod discovery;
-pub mod doctor;
 pub mod drill;
 pub mod fleet;
 pub mod health;

@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{Cluster, command, commit_all, free_port};
+use crate::support::{BINARY, Cluster, command, commit_all};
 
 /// Runs a command against all nodes of the cluster.
 fn run(cluster: &Cluster, args: &[&str]) -> Output {
@@ -157,7 +157,7 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
     let mut cluster = Cluster::configured(3, &[]);
     cluster.start(0);
     cluster.start(1);
-    let missing = "Start the missing ones: n3";
+    let missing = "Missing: n3";
     for index in [0, 1] {
         cluster.wait("the status names the missing node", |cluster| {
             let status = cluster.nodes[index].client.status()?;
@@ -165,7 +165,11 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
         });
         cluster.wait_for_log(index, missing);
     }
-    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", "members form --without n3"]);
+    check(
+        &run(&cluster, &["status"]),
+        5,
+        &["NO QUORUM", "n3 is down", "members form --without n3"],
+    );
     let form = |cluster: &Cluster, missing: &str| {
         run(cluster, &["members", "form", &format!("--without={missing}")])
     };
@@ -260,25 +264,10 @@ fn kill_leader_reports_each_step() {
 }
 
 #[test]
-fn doctor_and_status_report_problems_and_fixes() {
+fn status_reports_stopped_nodes_and_what_helps() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
     let healthy = run(&cluster, &["status"]);
     check(&healthy, 0, &["healthy: ", "can lose 1 more"]);
-    let node_args = |cluster: &Cluster, index: usize| {
-        cluster.args(index)[1..].iter().filter(|a| !a.starts_with("--set")).cloned().collect()
-    };
-    let doctor = |cluster: &Cluster, index: usize| {
-        let node_args: Vec<String> = node_args(cluster, index);
-        let node_args: Vec<&str> = node_args.iter().map(String::as_str).collect();
-        run(cluster, &[&["doctor"], &node_args[..]].concat())
-    };
-    let report = doctor(&cluster, 0);
-    let text = output_text(&report);
-    assert!(matches!(report.status.code(), Some(0 | 3)) && !text.contains("FIX"), "{text}");
-    let sandbox = "decoder sandbox of n2: ";
-    for part in ["listens here (process", "settings: consistent", sandbox] {
-        assert!(text.contains(part), "no {part:?} in:\n{text}");
-    }
 
     let leader = cluster.wait_healthy();
     let (dead, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -289,40 +278,34 @@ fn doctor_and_status_report_problems_and_fixes() {
     });
     let name = cluster.nodes[dead].name.clone();
     let down = format!("{name} is down: ");
-    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down]);
-    let unreached = format!("Raft port of {name}");
-    check(&doctor(&cluster, leader), 3, &[&unreached, "not reached by", "start that node"]);
-    // Run `doctor` as the stopped node: its ports are free and its directory is unlocked.
-    check(&doctor(&cluster, dead), 3, &["free", "no process uses it"]);
+    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down, "Start it"]);
 
     cluster.kill(leader);
     cluster.wait("the last node notices that it has no quorum", |cluster| {
         let status = cluster.nodes[survivor].client.status()?;
         (!status.quorum).then_some(())
     });
-    check(&run(&cluster, &["status"]), 5, &["NO QUORUM"]);
-    check(&doctor(&cluster, survivor), 5, &["no quorum: 1 of 3 voters respond, 2 are needed"]);
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", " are down: ", "stegcluster recover"]);
     cluster.kill(survivor);
-    check(&run(&cluster, &["status"]), 4, &["UNREACHABLE", "connection refused"]);
-    check(&doctor(&cluster, survivor), 4, &["no node responds", "nothing is listening"]);
+    check(
+        &run(&cluster, &["status"]),
+        4,
+        &["UNREACHABLE", "connection refused", "Nothing listens"],
+    );
 }
 
 #[test]
-fn doctor_names_the_process_that_holds_a_port() {
-    if !stegcluster_fixtures::has_kernel_file("/proc/net/tcp") {
-        return;
-    }
+fn node_names_a_taken_port_and_a_low_limit_of_open_files() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let args = [
-        "doctor".to_owned(),
-        format!("--listen={address}"),
-        format!("--raft-listen=127.0.0.1:{}", free_port()),
-        format!("--data-dir={}", dir.path().join("n1").display()),
-        format!("--servers=127.0.0.1:{}", free_port()),
-        "--timeout=200ms".to_owned(),
-    ];
-    let owner = format!("(process {})", std::process::id());
-    check(&output(&args), 4, &[&format!("client port {address}: held by"), &owner]);
+    let script = format!(
+        "ulimit -n 500; exec '{BINARY}' serve --listen {address} --data-dir '{}'",
+        dir.path().join("n1").display()
+    );
+    let mut shell = std::process::Command::new("sh");
+    stegcluster_fixtures::without_user_settings(&mut shell).env("HOME", dir.path());
+    let port = format!("cannot listen on {address}");
+    let parts = [&port, "Address already in use", "--listen", "may open only 500 files"];
+    check(&shell.args(["-ec", &script]).output().unwrap(), 2, &parts);
 }

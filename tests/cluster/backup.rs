@@ -253,10 +253,10 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
         cluster.start(index);
     }
     let ca = format!("--ca={}/certs/ca.pem", dir.path().display());
-    for command in ["status", "doctor"] {
-        let warns = |it: &Cluster| run(it, &[command, &ca]).1.contains("on n2; none on n1, n3");
-        cluster.wait("the command warns", |it| warns(it).then_some(()));
-    }
+    // The text has only the first warning, which is about the file of n2.
+    let warns =
+        |it: &Cluster| run(it, &["status", "--json", &ca]).1.contains("on n2; none on n1, n3");
+    cluster.wait("`status` warns", |it| warns(it).then_some(()));
     expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "different secrets");
     assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
     let image = dir.path().join("image.png");

@@ -248,10 +248,9 @@ fn discovery_sends_no_token_to_the_node_of_another_user() {
 }
 
 #[test]
-fn node_and_doctor_name_files_that_root_left_behind() {
+fn node_names_files_that_root_left_behind() {
     on_shared_machines(|machines| {
         let serve = format!("{AS_NOBODY} stegcluster serve");
-        let doctor = format!("{AS_NOBODY} stegcluster doctor");
         machines.check("n1", "mkdir -p .local/share", 0, &[]);
         machines.start_node("n1", "stegcluster serve");
         machines.wait_healthy("n1");
@@ -267,9 +266,7 @@ fn node_and_doctor_name_files_that_root_left_behind() {
         ] {
             check_in_parent(setup);
             machines.check("n1", &serve, 2, &[cause, &advice]);
-            machines.check("n1", &doctor, 4, &[cause, &advice]);
         }
-        machines.check("n1", "stegcluster doctor", 4, &["CURRENT belongs to root, so user 65534"]);
         check_in_parent("chown -R 65534 node; chmod 400 node/store.seq");
         machines.check("n1", &serve, 2, &["store.seq", &format!("chmod -R u+rwX {parent}/node")]);
         check_in_parent("chmod -R u+rwX node");
@@ -303,7 +300,7 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
         let advice = machines.advice("n1", "stegcluster status", "serve");
         assert_eq!(ledger_of(machines, &advice), first);
         machines.check_refused("n1", "stegcluster serve", &advice);
-        machines.check("n1", "stegcluster doctor", 4, &["begins no second ledger"]);
+        machines.check_refused("n1", "stegcluster serve", "begins no second ledger");
 
         machines.check("n1", "stegcluster start-over", 0, &["project/data/n1 stays as it is"]);
         machines.check_refused("n1", "env -C project stegcluster serve", "add --data-dir");

@@ -110,9 +110,9 @@ fn metrics_show_the_free_space_and_each_start() {
         cluster.start(0);
         let started = cluster.wait("the node serves", |it| metric(it, 0, "start_time_seconds"));
         assert!((before..=now()).contains(&started), "{before} {started}");
-        let space = stegcluster_config::datadir::space(cluster.dir()).unwrap();
+        let free = stegcluster_config::datadir::free_bytes(cluster.dir()).unwrap();
         cluster.wait("the free space shows", |cluster| {
-            let share = metric(cluster, 0, "disk_free_bytes")? / space.free as f64;
+            let share = metric(cluster, 0, "disk_free_bytes")? / free as f64;
             (0.5..2.0).contains(&share).then_some(())
         });
         cluster.kill(0);

@@ -168,9 +168,7 @@ fn commands_find_the_node_of_their_machine_even_after_its_crash() {
         FOUNDERS.iter().for_each(|machine| machines.start_listed_node(machine));
         machines.wait_formed();
         for machine in FOUNDERS {
-            // The limits and the disk of the test's machine may cause warnings.
-            let doctor = "cd / && stegcluster doctor || test $? = 3";
-            machines.check(machine, doctor, 0, &["in use by the node itself"]);
+            machines.wait_healthy(machine);
         }
         let old = machines.leader();
         machines.check(peers_of(old)[0], "stegcluster kill-leader", 0, &["writes resume"]);

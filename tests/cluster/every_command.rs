@@ -127,6 +127,13 @@ fn run_cluster_commands(machines: &Machines) -> String {
     transcript.text
 }
 
+/// Asserts that the requests with these `heads` only read the status, and have no token.
+fn assert_only_visited(heads: &[String]) {
+    for head in heads {
+        assert!(head.starts_with("GET /api/v1/status ") && !head.contains("Bearer"), "{head}");
+    }
+}
+
 #[test]
 fn no_command_believes_a_device_at_the_address_of_a_member() {
     on_machines(3, &[], |machines| {
@@ -136,22 +143,28 @@ fn no_command_believes_a_device_at_the_address_of_a_member() {
         machines.wait_for_output("n1", "stegcluster status", "n3 is down");
         let requests = start_lying_device(machines);
 
-        let text = run_cluster_commands(machines);
+        // `status` asks twice, to tell a stopped node from a blocked one. No other command asks.
+        let assert_only_status_asks = |machines: &Machines| {
+            requests.lock().unwrap().clear();
+            let text = run_cluster_commands(machines);
+            let heads = requests.lock().unwrap();
+            assert_only_visited(&heads);
+            assert_eq!(heads.len(), 2, "{heads:?}");
+            text
+        };
+        let text = assert_only_status_asks(machines);
         assert!(text.contains("mark: exit 0") && text.contains("status: exit 3"), "{text}");
         assert!(machines.stop_nodes("n2"));
         machines.wait_for_output("n1", "stegcluster status", "solo");
-        let text = run_cluster_commands(machines);
+        let text = assert_only_status_asks(machines);
         assert!(text.contains("mark: exit 5") && text.contains("status: exit 5"), "{text}");
-        assert_eq!(*requests.lock().unwrap(), Vec::<String>::new());
 
         assert!(machines.stop_nodes("n1"));
         let text = run_cluster_commands(machines);
         assert!(text.contains("mark: exit 4") && text.contains("could not verify"), "{text}");
         let json = "stegcluster status --json || test $? = 3";
         assert!(!machines.check("n1", json, 0, &[r#""verified": false"#]).contains(LIE));
-        for head in requests.lock().unwrap().iter() {
-            assert!(head.starts_with("GET /api/v1/status ") && !head.contains("Bearer"), "{head}");
-        }
+        assert_only_visited(&requests.lock().unwrap());
         // Only the user can make a command believe the device.
         assert!(machines.transcript("n1", "stegcluster status --servers 10.0.0.3").has(LIE));
     });
@@ -186,7 +199,6 @@ fn load_outlasts_the_own_node_and_a_firewall_is_named() {
         let advice = "let TCP port 5001 through the firewall";
         machines.wait("n1", "stegcluster status", 5, &["(without n1)", advice]);
         machines.wait("n1", "stegcluster mark photo.jpg --for Tom", 5, &[advice]);
-        machines.wait_for_output("n1", "stegcluster doctor", advice);
     });
 }
 

@@ -12,7 +12,7 @@
 //! - `beside`: the command runs in the background while the next blocks run.
 //! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
-//! - `diagnoses`: `status` and `doctor` may exit with 3.
+//! - `diagnoses`: `status` may exit with 3.
 //!
 //! In a `text` block, a line `…` stands for any lines. Of a block `text begins`, only the first line must match.
 //!

@@ -52,7 +52,7 @@ on_terminal() {
 has_own_nodes() {
   case $1 in
     *--print-config) false ;;
-    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
+    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *' certs '* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
 }
@@ -76,7 +76,7 @@ run() {
       wait $!
       return ;;
     *' -p '*) on_terminal "$example" 'otter pylon gravel mitten saffron\n' 'Passphrase' 'Repeat the passphrase'; return ;;
-    *--watch*) on_terminal "$example" q 'q quits'; return ;;
+    *--watch*) on_terminal "$example" '\003' 'can lose' || [ $? = 130 ]; return ;;
     *'certs init'* | *'certs cluster'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;
     *' recover --data-dir'* | *' start-over --data-dir'*) start_cluster; stop_all ;;
@@ -98,10 +98,6 @@ run() {
     *pause_ms*) example=${example/< 250/> 0} ;;
     # The verdict depends on the images.
     *' analyze '*) bash -c "$example" || [ $? = 3 ]; return ;;
-    # A debug build in a temporary directory gets warnings.
-    # This checks a machine before its node starts, and so finds that node missing.
-    *' doctor --id'*) start_members n1 n3; bash -c "$example" | grep 'this machine, as n2'; return ;;
-    *' doctor'*) bash -c "$example" || [ $? = 3 ]; return ;;
   esac
   bash -o pipefail -ec "$example"
 }

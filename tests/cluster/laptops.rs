@@ -285,8 +285,7 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
 
     assert!(machines.stop_nodes("n2"));
     machines.check("n2", &format!("rm -r {NODE_DIR}"), 0, &[]);
-    let doctor = machines.transcript("n2", "stegcluster doctor");
-    assert!(doctor.has("The data of n2 is gone") && !doctor.has("as n1"), "{}", doctor.text);
+    machines.wait_for_output("n2", "stegcluster status", "The data of n2 is gone");
     let advice = machines.advice("n2", "stegcluster serve", "members invite");
     paste_invitation(machines, &advice, "n3", "n2");
     machines.wait_formed();
@@ -359,7 +358,6 @@ fn two_members_need_both_disks_and_a_recovery_admits_no_guest(machines: &mut Mac
     invite(machines, "n4");
     machines.kill_nodes("n2");
     machines.check("n1", "stegcluster mark photo.jpg --for Tom", 5, &["quorum"]);
-    machines.wait_for_output("n1", "stegcluster doctor", "stegcluster recover");
     let advice = machines.advice("n1", "stegcluster status", "recover");
 
     assert!(machines.stop_nodes("n1"));
@@ -494,7 +492,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         assert!(machines.stop_nodes("n1"));
         machines.check("n1", "stegcluster serve --local 1 --data-dir data", 1, &["use --local 3"]);
         machines.start_node("n1", &format!("stegcluster serve --id n1 {PEERS} --data-dir data/n1"));
-        for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
+        for script in ["cat log", "stegcluster status"] {
             let text = machines.wait_for_output("n1", script, "belongs to another cluster");
             assert!(!text.contains("recover"), "{text}");
         }
@@ -532,15 +530,64 @@ fn wrong_id_and_an_isolating_hotspot_are_named() {
         machines.check("n2", &format!("stegcluster serve --id N2 {PEERS}"), 2, &["--id n2"]);
         machines.start_node("n2", &format!("stegcluster serve --id n1 {PEERS}"));
         machines.start_node("n3", &format!("stegcluster serve --id n3 {PEERS}"));
-        for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
+        for script in ["cat log", "stegcluster status"] {
             let text = machines.wait_for_output("n2", script, "start its node with --id n2");
             assert!(!text.contains("has moved"), "{text}");
         }
         for index in [0, 1] {
             machines.lan().set_link(index, "down");
         }
-        for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
+        for script in ["cat log", "stegcluster status"] {
             machines.wait_for_output("n3", script, "isolates its clients");
         }
+        machines.set_address("n3", &address(21));
+        let fact = format!("this machine has {}, not {}", address(21), address(2));
+        for script in ["cat log", "stegcluster status"] {
+            machines.wait_for_output("n3", script, &fact);
+        }
+    });
+}
+
+#[test]
+fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
+    on_machines(3, &[], |machines| {
+        let firewall = |machines: &Machines, change: &str, port: u16| {
+            let rules =
+                ["dport", "sport"].map(|end| format!("ip rule {change} {end} {port} blackhole"));
+            machines.check("n3", &rules.join("; "), 0, &[]);
+        };
+        let assert_no_start = |machines: &Machines, machine: &str, cause: &str| {
+            let text = machines.wait_for_output(machine, "stegcluster status", cause);
+            assert!(!text.contains("Start") && !text.contains("DOWN"), "{text}");
+        };
+        let blocked =
+            "n3 runs, but no other node reaches its Raft port. To fix that, let TCP port 5001";
+        firewall(machines, "add", 5001);
+        for id in FOUNDERS {
+            machines.start_node(id, &format!("stegcluster serve --id {id} {PEERS}"));
+        }
+        assert_no_start(machines, "n1", blocked);
+        assert_no_start(machines, "n3", blocked);
+        firewall(machines, "del", 5001);
+        machines.wait_formed();
+
+        firewall(machines, "add", 5001);
+        assert_no_start(machines, "n1", blocked);
+        assert_no_start(machines, "n3", blocked);
+        firewall(machines, "add", 8081);
+        assert_no_start(
+            machines,
+            "n1",
+            "n3 is silent on both ports, so it is unknown whether it runs",
+        );
+        firewall(machines, "del", 8081);
+        firewall(machines, "del", 5001);
+
+        let signal = |name: &str| format!("kill -{name} $(cat {NODE_DIR}/LOCK)");
+        machines.check("n3", &signal("STOP"), 0, &[]);
+        assert_no_start(machines, "n1", "n3 is frozen");
+        machines.wait_for_output("n3", "stegcluster status", "Its process exists");
+        machines.kill_nodes("n3");
+        machines.wait("n1", "stegcluster status", 3, &["n3 is down", "Start it"]);
     });
 }

@@ -372,6 +372,8 @@ impl Drop for Machines {
     fn drop(&mut self) {
         for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
+            // A test may have failed while the process was frozen.
+            let _ = kill_process(Pid::from_child(child), Signal::CONT);
         }
         for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
             let _ = child.wait();

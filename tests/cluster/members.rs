@@ -252,7 +252,9 @@ fn five_of_seven_nodes_vote_and_the_first_three_survive_the_others() {
         non_voter.get("/readyz").ok().filter(|it| it.status == 200)
     });
     let mut acknowledged = commit_all(&[&non_voter], "non-voter", 3);
-    expect_output(&cluster, &["status"], 0, "non-voting");
+    let table = expect_output(&cluster, &["status"], 0, "VOTER");
+    let says_no = |row: &&str| row.split_whitespace().nth(4) == Some("no");
+    assert_eq!(table.lines().filter(says_no).count(), 2, "{table}");
 
     (3..7).for_each(|index| cluster.kill(index));
     acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "first-three", 3));

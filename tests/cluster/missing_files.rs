@@ -35,9 +35,7 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
     cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
     assert_eq!(client.commit("too-late").unwrap().status, 503);
     (0..3).for_each(|index| wait_missing(&cluster, index));
-    for (command, code) in [("status", 5), ("doctor", 5)] {
-        expect_output(&cluster, &[command], code, "RUNBOOK.md");
-    }
+    expect_output(&cluster, &["status"], 5, "RUNBOOK.md");
 
     let file = backup_file(&cluster);
     expect_output(&cluster, &["backup", "create", "--out", &file], 0, "sealed with a new secret");

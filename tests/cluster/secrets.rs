@@ -129,11 +129,9 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
         assert_eq!(core.split_whitespace().nth(4), Some("0"), "{core}");
     }
     let servers = fleet.servers().iter().map(|server| server.address()).collect::<Vec<_>>();
-    for subcommand in ["status", "doctor"] {
-        let args = [subcommand, "--json", "--servers", &servers.join(",")];
-        let output = command(&args.map(str::to_owned)).output().unwrap();
-        outputs.push((subcommand.to_owned(), [output.stdout, output.stderr].concat()));
-    }
+    let args = ["status", "--json", "--servers", &servers.join(",")];
+    let output = command(&args.map(str::to_owned)).output().unwrap();
+    outputs.push(("status".to_owned(), [output.stdout, output.stderr].concat()));
     for number in 0..fleet.len() {
         assert!(fleet.stop(number, TIMEOUT).unwrap(), "the node stops by itself");
     }
@@ -232,7 +230,6 @@ fn no_token_is_found_in_logs_data_metrics_or_errors() {
     outputs.extend(exercise_admin(&cluster));
     for (token, subcommand) in [
         (READ, &["status", "--json"][..]),
-        (READ, &["doctor", "--json"]),
         (EMBED, &["records", "list"]),
         (UNKNOWN, &["status"]),
         (UNKNOWN, &["records", "list"]),

@@ -56,7 +56,6 @@ const NO_SERVER: &str = "--servers=127.0.0.1:1";
 fn every_command_exits_with_4_if_no_node_responds() {
     for command in [
         "status",
-        "doctor",
         "kill-leader",
         "transfer-leader",
         "bench",
@@ -90,7 +89,7 @@ fn common_errors_match_snapshot() {
         &["status", "--servers", "8081"],
         &["status", "--timeout", "5"],
         &["status", NO_SERVER],
-        &["doctor", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],
+        &["serve", "--print-config", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],
         &["kill-leader", "--signal", "hup"],
         &["kill-leader", NO_SERVER],
         &["transfer-leader", NO_SERVER],
@@ -161,11 +160,9 @@ fn colours_are_for_terminals_only() {
         return;
     }
     let dir = Workspace::new();
-    for (args, code, text) in [
-        (format!("status {NO_SERVER}"), 4, "127.0.0.1:1"),
-        (format!("doctor {NO_SERVER} --timeout=200ms"), 4, "127.0.0.1:1"),
-        ("--help".to_owned(), 0, "Usage:"),
-    ] {
+    for (args, code, text) in
+        [(format!("status {NO_SERVER}"), 4, "127.0.0.1:1"), ("--help".to_owned(), 0, "Usage:")]
+    {
         let command = format!("unset NO_COLOR; TERM=xterm-256color $S {args}");
         let output = dir.run(&command);
         let piped = stdout(&output) + &stderr(&output);

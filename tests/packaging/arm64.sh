@@ -43,7 +43,9 @@ cat >image/init <<'END'
 /busybox mount -t devtmpfs none /dev
 /busybox ip link set lo up
 /busybox grep -m 1 KernelPageSize /proc/self/smaps
-/stegcluster doctor | /busybox grep sandbox
+/stegcluster serve --data-dir /node >node.log 2>&1 &
+until /busybox grep 'node started' node.log; do /busybox sleep 1; done
+/busybox cat node.log
 echo 'from arm64' >secret
 /stegcluster embed secret --cover photo.heic --out stego.png
 echo "extracted: $(/stegcluster extract stego.png --out -)"
@@ -57,7 +59,8 @@ LD_LIBRARY_PATH=$machine/qemu/usr/lib/x86_64-linux-gnu:$machine/qemu/lib/x86_64-
   -machine virt -cpu cortex-a76 -m 1024 -nographic -nic none -no-reboot \
   -kernel "$machine/vmlinuz" -initrd initrd -append 'quiet panic=-1 cryptomgr.notests' </dev/null | tee boot.log
 grep -q 'KernelPageSize: *16 kB' boot.log || fail "the kernel's pages do not have 16 KiB"
-grep -q 'decoder sandbox.*Landlock and seccomp' boot.log || fail "the decoder is not confined"
+grep -q 'node started' boot.log || fail "the node did not start"
+! grep 'sandbox of the image decoders lacks' boot.log || fail "the decoder is not confined"
 grep -q 'extracted: from arm64' boot.log || fail "the confined decoder did not decode the photo"
 
 step "The arm64 test passed"

@@ -39,13 +39,18 @@ has_confined_decoder() {
   return 1
 }
 
-# Checks the node's own report of its sandbox, and then a running decoder: check_sandbox ADDRESS PID.
+# Checks that a node has started with its whole sandbox, and may open enough files: check_start_log TEXT.
+check_start_log() {
+  grep -q 'node started' <<<"$1" || fail "the log does not have the node's start"
+  ! grep -E 'sandbox of the image decoders lacks|may open only' <<<"$1" || fail "the node warns"
+}
+
+# Checks the sandbox of a running decoder: check_sandbox ADDRESS PID.
 check_sandbox() {
   local address=$1
   local node=$2
   local deadline=$((SECONDS + AWAIT_S))
   local request
-  expect "sandbox_lacks of $address" "$(curl -fsS "http://$address/cluster/node" | jq -c .sandbox_lacks)" '[]'
   # A decoder lives only during its request, so it may take several requests to observe one.
   while [ $SECONDS -lt $deadline ]; do
     curl -fsS -o /dev/null -F "cover=@$photo" "http://$address/api/v1/capacity" &

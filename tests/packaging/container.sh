@@ -89,12 +89,12 @@ for node in "${nodes[@]}"; do
 done
 await "the cluster is healthy" is_healthy
 inside n1 status
-inside n1 doctor --id n1 --listen 0.0.0.0:8081 --data-dir /data/n1 --json >doctor.json || true
-expect "doctor's findings, except that each node is open" \
-  "$(jq -c '[.findings[] | select(.level != "ok" and (.text | contains("--open") | not))]' doctor.json)" '[]'
+expect "the warnings, except that each node is open" \
+  "$(inside n1 status --json | jq -c '[.warnings[] | select(contains("--open") | not)]')" '[]'
 
 step "3/7 Decode in the sandbox"
 for node in "${nodes[@]}"; do
+  check_start_log "$(podman logs "$(container "$node")" 2>&1)"
   check_sandbox "$(address "$node")" "$(node_pid "$(container "$node")")"
 done
 mark_copy press --servers "$(address n1)"

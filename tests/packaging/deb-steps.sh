@@ -29,6 +29,7 @@ check_hardening() {
   expect "its CapBnd" "$(status_field "$node" CapBnd)" 0000000000000000
   expect "its /etc" "$(findmnt --task "$node" --noheadings --output VFS-OPTIONS /etc | cut -d , -f 1)" ro
   expect "its Seccomp" "$(status_field "$node" Seccomp)" 2
+  check_start_log "$(journalctl --no-pager --unit "stegcluster@$1")"
   check_sandbox "127.0.0.1:808${1#n}" "$node"
 }
 

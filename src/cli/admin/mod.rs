@@ -1,7 +1,6 @@
 //! The commands that check, change and repair a cluster. Each has its own module.
 
 pub mod certs;
-pub mod doctor;
 pub mod healthcheck;
 mod install_line;
 pub mod members;

@@ -1,5 +1,6 @@
 //! `stegcluster serve`: runs a node.
 
+mod host;
 mod local_cluster;
 
 use std::ffi::OsString;
@@ -121,6 +122,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         tracing::warn!("{warning}");
     }
     prepare_data_dir(&resolved)?;
+    host::warn_about_limits();
     resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
         local_node::announce(&resolved.config);

@@ -18,7 +18,6 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "kill-leader",
             "bench",
             "failover-drill",
-            "doctor",
             "members",
             "transfer-leader",
             "recover",

@@ -1,27 +1,33 @@
-//! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
+//! `stegcluster status`: queries all nodes concurrently, and prints a table and a diagnosis.
 
 mod table;
 
 use std::time::Duration;
 
-use stegcluster_ops::client::StopSignal;
-use stegcluster_ops::discovery::Cluster;
+use serde::Serialize;
+use stegcluster_ops::diagnosis::{Observations, diagnose};
+use stegcluster_ops::discovery::{Cluster, STATUS_DELAY, SeedServers};
 use stegcluster_ops::health::{Health, HealthReport};
+use stegcluster_platform::rt::sleep_blocking;
 
-use self::table::{StyledLine, WIDE, render};
+use self::table::render;
 use crate::exit;
 use crate::shared::servers::ServersArgs;
-use crate::shared::term::{Screen, Style};
+use crate::shared::term::Style;
 use crate::shared::{duration, interrupt, output, term};
 
-/// The width of the output without `--wide`, in columns.
+/// Text is wrapped to at most this many columns.
 const WIDTH: usize = 80;
 
-/// Show the leader, each node's state, and the fault tolerance
+/// Show the leader, each node's state, and what is wrong
 ///
 /// Discovers the members and queries each, waiting at most --timeout. A node's row is
-/// self-reported if the node responds. Disagreements between nodes are listed below the table. The
-/// output fits 80 columns; --wide shows more.
+/// self-reported if the node responds. If something is wrong, the sentences below the table name the
+/// most important cause, and what helps. --json has all warnings and measurements.
+///
+/// A node is DOWN if its machine refuses connections, and BLOCKED if it runs, but no other node reaches
+/// its Raft port. It is FROZEN if it accepts connections and does not respond, and FOREIGN if something
+/// else responds at its address. If nothing comes back, it is SILENT, and may or may not run.
 ///
 /// While the node on this host is down, this asks the addresses that the node remembers. Without TLS
 /// it cannot verify them, and says so.
@@ -34,21 +40,18 @@ const WIDTH: usize = 80;
 #[command(after_long_help = "Examples:
   stegcluster status
   stegcluster status --watch
-  stegcluster status --servers 10.0.0.1:8081 --wide
+  stegcluster status --servers 10.0.0.1:8081
   stegcluster status --json | jq .leader_id")]
 pub struct StatusArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Keep showing the status until q or Ctrl-C is pressed
+    /// Keep showing the status until Ctrl-C is pressed
     #[arg(long, short, conflicts_with = "json")]
     watch: bool,
     /// With --watch: the time between two refreshes
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration::parse_nonzero, requires = "watch")]
     #[arg(help_heading = "Timing options", hide_short_help = true)]
     interval: Duration,
-    /// Show all columns, however wide the table gets, and the head of the ledger's hash chain
-    #[arg(long, conflicts_with = "json")]
-    wide: bool,
     /// Print JSON instead of the table
     #[arg(long)]
     json: bool,
@@ -58,61 +61,42 @@ pub struct StatusArgs {
     timeout: Duration,
 }
 
+/// The output of `--json`.
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    #[serde(flatten)]
+    report: &'a HealthReport,
+    /// The sentences below the table.
+    diagnosis: Option<String>,
+}
+
 /// Prints the status once, or repeatedly with `--watch`.
 ///
 /// # Errors
-/// The config file is invalid, or terminal I/O failed.
+/// The config file is invalid.
 pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let seeds = args.servers.seeds()?;
     let timeout = args.timeout;
     if args.watch {
-        let mut known: Option<Cluster> = None;
-        let mut poll = || {
-            // Start from the trusted nodes that responded last time, in case the seed has gone down.
-            let refreshed =
-                known.as_ref().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
-            let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
-            let report = report(&cluster, known.as_ref().unwrap_or(&cluster), timeout);
-            if cluster.is_reachable() {
-                known = Some(cluster);
-            }
-            report
-        };
-        return watch(&mut poll, &interrupt::take_over().graceful, &args);
+        return Ok(watch(&seeds, &args));
     }
-    let cluster = seeds.discover(timeout).settled(timeout);
-    let report = report(&cluster, &cluster, timeout);
-    output::emit_json(args.json, &report)?;
-    if !args.json {
-        print_table(&report, args.width());
-        for error in &report.errors {
-            let lines = term::wrapped(&format!("stegcluster: {error}"), args.width(), 2);
-            output::eprint(&lines.join("\n"));
-        }
+    let mut cluster = seeds.discover(timeout).settled(timeout);
+    let mut seen = cluster.observe(&cluster, timeout);
+    if seen.broken_link().is_some() {
+        // A node that has just started looks blocked until its peers poll it again.
+        sleep_blocking(STATUS_DELAY);
+        cluster = seeds.discover(timeout);
+        seen = cluster.observe(&cluster, timeout);
+    }
+    if args.json {
+        let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.sentences().join(" "));
+        output::emit_json(true, &StatusJson { report: &seen.report, diagnosis })?;
+    } else {
+        print(&seen);
     }
     // A node that rejects the token has responded.
-    let is_rejected = report.health == Health::Unreachable && cluster.is_reachable();
-    Ok(if is_rejected { exit::FAILED } else { code(report.health) })
-}
-
-/// Returns the report of `cluster`. If no trusted node responds, asks the peers that `known` remembers.
-fn report(cluster: &Cluster, known: &Cluster, timeout: Duration) -> HealthReport {
-    let mut report = cluster.health_report();
-    if !cluster.is_reachable()
-        && let Some(unverified) = known.unverified_report(timeout)
-    {
-        if unverified.status.is_some() {
-            return unverified;
-        }
-        report.errors.extend(unverified.errors);
-    }
-    report
-}
-
-impl StatusArgs {
-    fn width(&self) -> usize {
-        if self.wide { WIDE } else { term::columns().unwrap_or(WIDTH).min(WIDTH) }
-    }
+    let is_rejected = seen.report.health == Health::Unreachable && cluster.is_reachable();
+    Ok(if is_rejected { exit::FAILED } else { code(seen.report.health) })
 }
 
 fn code(health: Health) -> exit::Code {
@@ -124,45 +108,41 @@ fn code(health: Health) -> exit::Code {
     }
 }
 
-/// Refreshes the report until `stop` is triggered, the user quits, or stdout is closed.
-fn watch(
-    poll: &mut dyn FnMut() -> HealthReport,
-    stop: &StopSignal,
-    args: &StatusArgs,
-) -> anyhow::Result<exit::Code> {
-    let interval = args.interval;
-    let screen = term::columns().is_some().then(Screen::open).transpose()?;
+/// Redraws the status until the user presses Ctrl-C, or stdout is closed.
+fn watch(seeds: &SeedServers, args: &StatusArgs) -> exit::Code {
+    let stop = &interrupt::take_over().graceful;
+    let timeout = args.timeout;
+    let mut known: Option<Cluster> = None;
     loop {
-        let report = poll();
-        let quit = match &screen {
-            Some(screen) => {
-                screen.show(&live(&report, term::size().0.min(args.width())))?;
-                screen.wait_for_quit(interval, stop)
-            }
-            None => {
-                print_table(&report, args.width());
-                !output::try_print("\n") || stop.wait(interval)
-            }
-        };
-        if quit {
-            return Ok(code(report.health));
+        // Start from the trusted nodes that responded last time, in case the seed has gone down.
+        let refreshed = known.as_ref().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
+        let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
+        let seen = cluster.observe(known.as_ref().unwrap_or(&cluster), timeout);
+        if cluster.is_reachable() {
+            known = Some(cluster);
+        }
+        term::clear();
+        print(&seen);
+        if !output::try_print("\n") || stop.wait(args.interval) {
+            return code(seen.report.health);
         }
     }
 }
 
-fn live(report: &HealthReport, columns: usize) -> Vec<StyledLine> {
-    let mut lines = render(report, columns);
-    lines.push((String::new(), Style::Plain));
-    for error in &report.errors {
-        lines.extend(term::wrapped(error, columns, 2).into_iter().map(|line| (line, Style::Bad)));
-    }
-    lines.push(("q quits".to_owned(), Style::Faint));
-    lines
-}
-
-fn print_table(report: &HealthReport, width: usize) {
-    for (line, style) in render(report, width) {
+/// Prints the table and the diagnosis. Without a table, the diagnosis is an error message.
+fn print(seen: &Observations) {
+    let width = term::columns().unwrap_or(WIDTH).min(WIDTH);
+    for (line, style) in render(seen, width) {
         output::print_styled(&line, style);
+        output::print("\n");
+    }
+    let Some(diagnosis) = diagnose(seen) else { return };
+    if seen.report.status.is_none() {
+        return output::error(&diagnosis.sentences().join(" "));
+    }
+    output::print("\n");
+    for sentence in diagnosis.sentences() {
+        output::print_styled(&term::wrapped(&sentence, width, 2).join("\n"), Style::Warning);
         output::print("\n");
     }
 }
@@ -171,12 +151,12 @@ fn print_table(report: &HealthReport, width: usize) {
 mod tests {
     //! Tests health assessment and table rendering.
 
-    use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+    use stegcluster_api::cluster::{
+        ClusterStatus, LinkFailure, NodeMode, NodeStatus, Obstacle, ObstacleKind, Role,
+    };
     use stegcluster_api::ident::ClusterUuid;
-    use stegcluster_ops::client::ClientError;
+    use stegcluster_ops::client::{ClientError, TransportError};
     use stegcluster_ops::health::{self, StatusResult, most_current};
-
-    use stegcluster_ops::client::TransportError;
 
     use super::*;
 
@@ -216,7 +196,8 @@ mod tests {
     }
 
     fn text(results: &[StatusResult], width: usize) -> String {
-        let lines = render(&assess(results), width);
+        let statuses = results.iter().flatten().cloned().collect();
+        let lines = render(&Observations { statuses, ..Observations::new(assess(results)) }, width);
         lines.into_iter().map(|(line, _)| line + "\n").collect()
     }
 
@@ -259,21 +240,22 @@ mod tests {
         let mut refused = status("n2", Role::Leader, 3);
         (refused.quorum, refused.leader_id) = (false, None);
         refused.nodes[1].mode = NodeMode::Solo;
-        refused.warnings.push("another node refuses this one: another secret".into());
+        let warning = "another node refuses this one: another secret".to_owned();
+        refused.obstacle = Some(Obstacle { kind: ObstacleKind::Known, text: warning });
         refused.refused = true;
-        let text = text(&[Ok(leader), Ok(refused)], usize::MAX);
-        assert!(
-            text.contains("n2: another node refuses this one") && !text.contains("DOWN"),
-            "{text}"
-        );
+        let results = [Ok(leader), Ok(refused)];
+        assert!(text(&results, WIDTH).contains("Unknown  solo"), "{}", text(&results, WIDTH));
+        let statuses = results.iter().flatten().cloned().collect();
+        let seen = Observations { statuses, ..Observations::new(assess(&results)) };
+        let sentences = diagnose(&seen).unwrap().sentences();
+        assert_eq!(sentences, ["n2: another node refuses this one: another secret."]);
     }
 
     #[test]
     fn node_without_a_ledger_has_not_diverged() {
         let mut leader = status("n1", Role::Leader, 2);
         leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());
-        let report = assess(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]);
-        assert_eq!(report.disagreements, Vec::<String>::new());
+        assert_eq!(health(&[Ok(leader), Ok(status("n2", Role::Follower, 2))]), Health::Healthy);
     }
 
     #[test]
@@ -304,49 +286,24 @@ mod tests {
         down.healthy = false;
         down.nodes[1].healthy = false;
         down.nodes[1].responds = false;
-        down.nodes[1].last_error = Some("127.0.0.1:2 refused the connection".into());
+        down.nodes[1].link_failure = Some(LinkFailure::Refused);
         let text = text(&[Ok(down)], usize::MAX);
         assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
         assert!(text.contains("n2    127.0.0.1:1  Follower  DOWN   yes"), "{text}");
-        assert!(text.ends_with("\nn2 is down: 127.0.0.1:2 refused the connection\n"), "{text}");
     }
 
     #[test]
-    fn head_is_shown_only_wide_and_only_if_there_are_records() {
-        let has_head = |records, width| {
-            let mut status = status("n1", Role::Leader, 3);
-            status.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());
-            status.nodes[0].records = records;
-            text(&[Ok(status)], width).contains("head")
-        };
-        assert_eq!(
-            [has_head(1, WIDE), has_head(1, WIDTH), has_head(0, WIDE)],
-            [true, false, false]
-        );
+    fn table_has_ten_columns_and_fits_with_a_long_address() {
+        let mut status = status("n1", Role::Leader, 3);
+        status.nodes[0].ip = "192.168.100.200".into();
+        status.nodes[0].http_port = 8081;
+        let text = text(&[Ok(status)], WIDTH);
+        assert_eq!(text.lines().nth(2).unwrap().split_whitespace().count(), 10, "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
     }
 
     #[test]
-    fn columns_are_dropped_until_the_table_fits() {
-        let mut wide = status("n1", Role::Leader, 3);
-        wide.nodes[0].version = "1.2.3-with-a-long-suffix".into();
-        let results = [Ok(wide)];
-        for width in [30, 40, 60, 80, 100, 140] {
-            let text = text(&results, width);
-            let table: Vec<&str> =
-                text.lines().skip_while(|line| !line.is_empty()).skip(1).take(3).collect();
-            assert!(table.iter().all(|line| line.chars().count() <= width), "{width}:\n{text}");
-            assert!(table[0].starts_with("NODE"), "{text}");
-        }
-        let at_80 = text(&results, 80);
-        let head = at_80.lines().nth(2).unwrap();
-        for column in ["ADDRESS", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "FSYNC"] {
-            assert!(head.contains(column), "{column} is missing at 80 columns: {head}");
-        }
-        assert!(text(&results, usize::MAX).contains("1.2.3-with-a-long-suffix"));
-    }
-
-    #[test]
-    fn own_status_wins_and_disagreements_are_reported() {
+    fn own_status_wins_over_that_of_a_peer() {
         let mut leader = status("n1", Role::Leader, 3);
         // n1's view of n2 is stale.
         (leader.nodes[1].term, leader.nodes[1].last_contact_ms) = (2, Some(12.0));
@@ -359,13 +316,6 @@ mod tests {
         let report = assess(&[Ok(leader), Ok(other)]);
         let n2 = &report.status.as_ref().unwrap().nodes[1];
         assert_eq!((n2.term, n2.commit, n2.last_contact_ms), (3, 77, Some(12.0)));
-        assert_eq!(
-            report.disagreements,
-            [
-                "n1 reports that n1 leads, in term 3; n2 reports that nobody leads, in term 3",
-                "n1 cannot reach n2: 127.0.0.1:2 did not respond within 300 ms",
-            ]
-        );
     }
 
     #[test]
@@ -373,7 +323,7 @@ mod tests {
         let mut status = ClusterStatus { healthy: false, ..status("n1", Role::Leader, 3) };
         status.nodes[1].healthy = false;
         status.nodes[1].condition = Some(stegcluster_api::cluster::NodeCondition::NotReplicating);
-        let text = text(&[Ok(status)], 80);
+        let text = text(&[Ok(status)], usize::MAX);
         assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
     }
 
@@ -383,15 +333,6 @@ mod tests {
         restarted.leader_id = Some(restarted.nodes[1].id.clone());
         restarted.nodes[1].responds = false;
         let text = text(&[Ok(restarted)], 80);
-        assert!(text.contains("leader n2 (down)"), "{text}");
-    }
-
-    #[test]
-    fn narrow_table_shows_that_a_node_that_is_down_has_no_vote() {
-        let mut leader = status("n1", Role::Leader, 3);
-        leader.nodes[1].responds = false;
-        leader.nodes[1].voter = false;
-        leader.nodes[1].raft_id = Some(2);
-        assert!(text(&[Ok(leader)], 60).contains("DOWN, no vote"));
+        assert!(text.contains("leader n2 (no response)"), "{text}");
     }
 }

@@ -29,7 +29,7 @@ pub use acceptor::{BootstrapError, PaxosAcceptor};
 pub use join::request_raft_id;
 pub(crate) use join::send_join;
 pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
-pub use proposer::Bootstrap;
+pub use proposer::{BOOTSTRAP_WARNING, Bootstrap, VOTE_WARNING};
 pub use verify::greet_all;
 
 use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};

@@ -42,9 +42,10 @@ const WARN_AFTER: Duration = Duration::from_secs(1);
 const LOGGED_ATTEMPTS_MAX: u32 = 4;
 /// The maximum number of Paxos rounds in [`Bootstrap::form_without`].
 const ATTEMPTS: usize = 5;
-/// The keys of this module's entries in [`Warnings`].
-const WARNING: &str = "bootstrap";
-const VOTE_WARNING: &str = "bootstrap vote";
+/// The subject of the warning that says what a node without a cluster waits for.
+pub const BOOTSTRAP_WARNING: &str = "bootstrap";
+/// The subject of the warning that another node rejects the proposal of a new cluster.
+pub const VOTE_WARNING: &str = "bootstrap vote";
 
 /// Finds or forms a cluster: see [`Bootstrap::run`]. Cheap to clone.
 #[derive(Clone)]
@@ -120,7 +121,7 @@ impl Bootstrap {
         loop {
             let warning = match self.join(&addrs).await {
                 Ok(membership) => {
-                    self.warnings.clear(WARNING);
+                    self.warnings.clear(BOOTSTRAP_WARNING);
                     return Ok(membership);
                 }
                 Err(BootstrapError::Peer(error)) if error.is_refusal() => {
@@ -130,7 +131,9 @@ impl Bootstrap {
                     format!("{error}. If that address is right, {ISOLATION_ADVICE}")
                 }
                 Err(error @ BootstrapError::Peer(PeerError::Refused { .. })) => {
-                    format!("{error}; start its node, or correct the address")
+                    format!(
+                        "{error}. Check the address, that its node runs, and that no firewall rejects the port"
+                    )
                 }
                 Err(error @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
                     error.to_string()
@@ -138,7 +141,7 @@ impl Bootstrap {
                 Err(error) => return Err(error),
             };
             if started.elapsed() >= WARN_AFTER {
-                self.warnings.set(WARNING, format!("this node has not joined yet: {warning}. If that cluster has ended, see `stegcluster start-over --help`"));
+                self.warnings.set(BOOTSTRAP_WARNING, format!("this node has not joined yet: {warning}. If that cluster has ended, see `stegcluster start-over --help`"));
             }
             tokio::time::sleep(REFUSED_INTERVAL).await;
         }
@@ -190,7 +193,7 @@ impl Bootstrap {
                     }
                     Err(BootstrapError::Peer(error)) if error.is_refusal() => {
                         self.warnings.set(REFUSED, refusal_warning(error));
-                        self.warnings.clear(WARNING);
+                        self.warnings.clear(BOOTSTRAP_WARNING);
                         tokio::time::sleep(REFUSED_INTERVAL).await;
                         continue;
                     }
@@ -201,7 +204,7 @@ impl Bootstrap {
                         let names = join_names(members.iter().map(|member| &member.name));
                         format!(
                             "this node joins the cluster of {names} as soon as that cluster has a \
-                             leader: start a majority of its members"
+                             leader, which needs a majority of its members"
                         )
                     }
                 }
@@ -216,11 +219,11 @@ impl Bootstrap {
                 "all configured nodes have responded, and are forming a cluster".to_owned()
             };
             if started.elapsed() >= WARN_AFTER {
-                self.warnings.set(WARNING, warning);
+                self.warnings.set(BOOTSTRAP_WARNING, warning);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.warnings.clear(WARNING);
+        self.warnings.clear(BOOTSTRAP_WARNING);
         self.warnings.clear(REFUSED);
         self.warnings.clear(VOTE_WARNING);
         Ok(membership)
@@ -473,8 +476,8 @@ fn missing_nodes_warning(missing: &BTreeMap<NodeName, Option<String>>, total: us
     let nodes: Vec<String> = missing.iter().map(with_reason).collect();
     let nodes = nodes.join(", ");
     let fact = format!(
-        "no cluster yet: it forms once all {total} configured nodes are up. Start the missing \
-         ones: {nodes}"
+        "no cluster yet: it forms once all {total} configured nodes respond on their Raft \
+         ports. Missing: {nodes}"
     );
     if missing.len() * 2 < total {
         format!(

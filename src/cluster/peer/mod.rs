@@ -19,6 +19,8 @@ pub(crate) mod testing;
 mod timeouts;
 pub mod window;
 
+use stegcluster_api::cluster::LinkFailure;
+
 /// The route that responds immediately, to show that the Raft runtime runs. The failure detector
 /// mounts it.
 pub const PROBE: &str = "/detector/probe";
@@ -59,6 +61,20 @@ pub enum PeerError {
 }
 
 impl PeerError {
+    /// Returns the kind of this error, for the status.
+    pub fn link_failure(&self) -> LinkFailure {
+        match self {
+            Self::Refused { .. } => LinkFailure::Refused,
+            Self::Unreachable { .. } | Self::NotAsked { .. } | Self::Timeout { .. } => {
+                LinkFailure::Silent
+            }
+            Self::Untrusted { .. }
+            | Self::OtherNode { .. }
+            | Self::Rejected { .. }
+            | Self::Malformed { .. } => LinkFailure::Rejected,
+        }
+    }
+
     /// Returns true if nothing at all came back from the address.
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Timeout { .. })

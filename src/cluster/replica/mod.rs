@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::NodeError;
+pub use self::own_address::LOST_ADDRESS_WARNING;
 use crate::bootstrap::{self, Bootstrap, BootstrapError, MemberIdentity};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};

@@ -13,7 +13,8 @@ use super::Replica;
 
 /// About as long as the followers need to suspect a silent leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const WARNING: &str = "own address";
+/// The subject of the warning that the machine no longer has the address on which the node listens.
+pub const LOST_ADDRESS_WARNING: &str = "own address";
 
 /// Follows the address of this machine until the node stops. Cancel-safe.
 pub async fn follow(replica: Replica) {
@@ -72,14 +73,14 @@ async fn watch_listen_address(replica: &Replica, listen: IpAddr) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if !is_foreign(listen) {
-            replica.warnings.clear(WARNING);
+            replica.warnings.clear(LOST_ADDRESS_WARNING);
             continue;
         }
-        if !replica.warnings.has(WARNING) {
+        if !replica.warnings.has(LOST_ADDRESS_WARNING) {
             replica.links.close_all_idle();
         }
         replica.warnings.set(
-            WARNING,
+            LOST_ADDRESS_WARNING,
             format!(
                 "this node listens only on {listen}, and this machine no longer has that address. \
                  Connect that network again, or restart the node with another --listen"

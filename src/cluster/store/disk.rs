@@ -190,7 +190,7 @@ impl Disk {
         if self.is_filled() {
             return 0;
         }
-        datadir::space(dir).map_or(u64::MAX, |space| space.free)
+        datadir::free_bytes(dir).unwrap_or(u64::MAX)
     }
 
     /// Applies the injected faults before a write: blocks, delays or fails it.

@@ -70,7 +70,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 pub use copies::{
     START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
 };
-pub use owners::{check_access, check_owners, reject_other_user};
+pub use owners::{check_access, reject_other_user};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
 
@@ -376,22 +376,13 @@ impl DataDir {
     }
 }
 
-/// Space on a file system, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// Free space for a user without privileges.
-    pub free: u64,
-    pub total: u64,
-}
-
-/// Returns the space on the file system of `path`, or of its nearest existing ancestor. Returns
-/// `None` if `statvfs` fails. May block on the disk.
-pub fn space(path: &Path) -> Option<DiskSpace> {
+/// Returns the bytes that a user without privileges may still use on the file system of `path`, or
+/// of its nearest existing ancestor. Returns `None` if `statvfs` fails. May block on the disk.
+pub fn free_bytes(path: &Path) -> Option<u64> {
     let existing = path.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
     let existing = if existing.as_os_str().is_empty() { Path::new(".") } else { existing };
     let stat = rustix::fs::statvfs(existing).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Some(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
+    Some(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
 /// Removes the permissions of group and others from `path` and its contents. Does not follow

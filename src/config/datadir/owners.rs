@@ -34,21 +34,6 @@ pub fn check_access(dir: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Like [`check_access`], but root, who may use any file, checks on behalf of the owner of `dir`.
-///
-/// # Errors
-/// Same as [`check_access`].
-pub fn check_owners(dir: &Path) -> Result<(), DataDirError> {
-    let user = owner(dir).filter(|user| getuid().is_root() && *user != 0);
-    let Some(user) = user else { return check_access(dir) };
-    // An operator may provide the secret, and let the node read it through its group.
-    let mut files = node_files(dir).into_iter().filter(|(file, _)| !file.ends_with(SECRET_FILE));
-    match files.find(|(file, _)| owner(file).is_some_and(|owner| owner != user)) {
-        Some((file, _)) => explain(dir, &file, user),
-        None => Ok(()),
-    }
-}
-
 /// Checks that `dir`, the secret in it and `secret_file` belong to this user or to root. Another
 /// owner could have chosen the secret, and could read the ledger. Blocks on the disk.
 ///

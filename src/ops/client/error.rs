@@ -172,18 +172,18 @@ impl ClientError {
         } else if let Some(advice) = unreached_advice(status) {
             advice
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
-            "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
+            "this node has not joined its cluster yet; `stegcluster status` says why".to_owned()
         } else if is_formed
             && up >= needed
             && status.nodes.iter().any(|it| !it.voter && !it.responds)
         {
             let absent = status.nodes.iter().filter(|node| !node.responds).map(|node| &node.id);
             format!(
-                "other members may have become voters. Start or reconnect {}, or run `stegcluster doctor`",
+                "other members may have become voters. Start or reconnect {}, or run `stegcluster status`",
                 itertools::join(absent, ", ")
             )
         } else if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot commit; run `stegcluster doctor` if this lasts"
+            "enough nodes respond, but they cannot commit; run `stegcluster status` if this lasts"
                 .to_owned()
         } else if is_formed {
             format!(

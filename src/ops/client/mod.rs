@@ -366,7 +366,7 @@ impl Client {
         self.send_once(server, &RawRequest::get(path), timeout)
     }
 
-    /// Returns the settings of `server` and the resources of its host.
+    /// Returns where `server` keeps its files, and how it was started.
     pub fn report(&self, server: &Server, timeout: Duration) -> ClientResult<NodeReport> {
         self.send_once(server, &RawRequest::get("/cluster/node"), timeout)
     }

@@ -18,7 +18,6 @@ pub mod rejections;
 mod revocable;
 pub mod serve;
 mod stub_resolver;
-pub mod tcp_table;
 mod traffic_class;
 
 pub use traffic_class::TrafficClass;
@@ -95,7 +94,7 @@ fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             // Do not advise to stop the process: it may be a node with the last copy of its files.
-            "Address already in use; `stegcluster doctor` shows by what, and --listen or --raft-listen chooses another".into()
+            "Address already in use by another process, perhaps a node that runs already; choose another port with --listen or --raft-listen".into()
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

@@ -93,6 +93,11 @@ impl Warnings {
         self.by_subject.lock().contains_key(subject)
     }
 
+    /// Returns the warning for `subject`, if there is one.
+    pub fn get(&self, subject: &'static str) -> Option<String> {
+        self.by_subject.lock().get(subject).cloned()
+    }
+
     /// Returns the texts of all warnings, sorted by subject.
     pub fn list(&self) -> Vec<String> {
         self.by_subject.lock().values().cloned().collect()

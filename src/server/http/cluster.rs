@@ -61,7 +61,7 @@ pub async fn status(service: Service) -> HttpResult {
     Ok(reply::ok(&*service.status()))
 }
 
-/// Returns this node's settings and the resources of its machine.
+/// Returns where this node keeps its files, and how it was started.
 #[utoipa::path(
     method(get, head), path = "/cluster/node", tag = "Internal",
     responses((status = 200, description = "The node's report.", body = NodeReport)),

@@ -66,7 +66,7 @@ pub enum HttpError {
     #[error(
         "this cluster is private: a node serves records, mark and trace only to its own machine, and \
          not through a proxy. Use your own node: leave out --servers, or open the link that `serve` \
-         prints. If your node has no quorum, fix that with `stegcluster doctor`. Without a node, you \
+         prints. If your node has no quorum, `stegcluster status` says why. Without a node, you \
          need a token, or nodes that run with --open"
     )]
     Private,
@@ -300,7 +300,7 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
             } else if count.lacks_nodes() {
                 "Start or reconnect the others"
             } else {
-                "Run `stegcluster doctor` if this lasts"
+                "Run `stegcluster status` if this lasts"
             };
             format!("{error}: {count}. {advice}, or use another node")
         }

@@ -19,6 +19,8 @@ use super::setup::{self, Surroundings, own_contacts};
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The subject of the warning that says why this node works with no other.
 pub const SETUP_WARNING: &str = "setup";
+/// The subject of the warning that this machine lacks its address in the node list.
+pub const WRONG_ADDRESS_WARNING: &str = "listed address";
 
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
@@ -55,14 +57,12 @@ impl MachineWatch {
         let config = &replica.config;
         // A member's status also lacks the cluster's id, until Raft has started.
         let is_forming = config.entry == Entry::Form && status.cluster_uuid.is_none();
-        let listed_as = if is_forming { setup::listed_as(config) } else { None };
         let is_connected = status.quorum && status.nodes.len() > 1;
         self.is_behind_wsl &= !is_connected;
-        // Another node's address is a mistake from the start.
-        let is_certain = listed_as.is_some();
-        let diagnosis = if !is_connected {
+        let wrong_address =
+            if is_forming { setup::wrong_address(config, self.is_behind_wsl) } else { None };
+        let diagnosis = if !is_connected && wrong_address.is_none() {
             let seen = Surroundings {
-                listed_as,
                 is_behind_wsl: self.is_behind_wsl,
                 is_founder: config.contacts().next().is_none(),
                 join_value: (config.has_raft_port() && status.cluster_uuid.is_some())
@@ -73,11 +73,8 @@ impl MachineWatch {
         } else {
             None
         };
-        if is_certain {
-            replica.warnings.update(SETUP_WARNING, diagnosis);
-        } else {
-            replica.warnings.update_if_lasting(SETUP_WARNING, diagnosis);
-        }
+        replica.warnings.update(WRONG_ADDRESS_WARNING, wrong_address);
+        replica.warnings.update_if_lasting(SETUP_WARNING, diagnosis);
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
         replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));

@@ -446,7 +446,6 @@ impl Node {
             histories,
             traffic: self.replica.links.traffic().clone(),
             info: NodeSettings {
-                settings: config.shared_settings(),
                 secret_file: security::secret_file(config),
                 start_command: if config.settings.supervise {
                     None

@@ -9,7 +9,8 @@ use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
 
-const UNLISTED_WARNING: &str = "unlisted";
+/// The subject of the warning that an admitted node has not joined.
+pub const UNLISTED_WARNING: &str = "unlisted";
 
 /// Returns the names whose membership `is_wanted` accepts, sorted.
 fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeName> {
@@ -51,7 +52,8 @@ pub fn update_warnings(replica: &Replica) {
     }
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
     let warning = format!(
-        "admitted, but not running as a member: {others}. Start each. If one never runs again, use \
+        "admitted, but not running as a member: {others}. Check that each runs, and reaches the \
+         leader. If one never runs again, use \
          `stegcluster members remove`"
     );
     replica.warnings.update_if_lasting(UNLISTED_WARNING, (!others.is_empty()).then_some(warning));

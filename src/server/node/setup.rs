@@ -1,10 +1,9 @@
 //! Recognises the usual slips in setting up several machines, and says what to do. Begin with
-//! [`diagnose`].
+//! [`wrong_address`] and [`diagnose`].
 
 use std::path::Path;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
-use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, is_loopback, wrong_id,
 };
@@ -14,13 +13,11 @@ use stegcluster_config::nodes::Endpoint;
 use stegcluster_config::{Contact, ServeConfig};
 use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::dns;
-use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour};
+use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour, source_for};
 
 /// What a node has seen of its machine and its network.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    /// The configured node whose address this machine has, while it lacks its own.
-    pub listed_as: Option<NodeName>,
     /// The node runs in WSL2, expects connections from other machines, and has never had a working
     /// peer.
     pub is_behind_wsl: bool,
@@ -44,14 +41,30 @@ impl Surroundings {
     }
 }
 
-/// Returns the configured node whose address this machine has, if it lacks its own. Never blocks.
-pub fn listed_as(config: &ServeConfig) -> Option<NodeName> {
-    let own = dns::cached(&config.raft_advertise);
-    if own.is_empty() || !own.iter().all(|address| is_foreign(address.ip())) {
+/// Returns a warning if this machine lacks the address that the node list gives to its node. Never
+/// blocks.
+pub fn wrong_address(config: &ServeConfig, is_behind_wsl: bool) -> Option<String> {
+    let listed = dns::cached(&config.raft_advertise);
+    if !listed.iter().all(|address| is_foreign(address.ip())) {
         return None;
     }
-    let peer = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr)))?;
-    Some(peer.name.clone())
+    let listed = listed.first()?.ip();
+    if let Some(peer) = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr))) {
+        return Some(format!("this node is called {}, but {}", config.id, wrong_id(&peer.name)));
+    }
+    if is_behind_wsl {
+        // The list should have the address of Windows. `diagnose` has the advice.
+        return None;
+    }
+    let fact = match source_for(listed).or_else(own_address::primary) {
+        Some(actual) => format!("this machine has {actual}, not {listed}"),
+        None => format!("this machine has no network, and so does not have {listed}"),
+    };
+    Some(format!(
+        "{fact}, which the node list gives to {}. Unless NAT forwards that address, put the real \
+         addresses into --peers or cluster.yaml, and restart all nodes",
+        config.id
+    ))
 }
 
 /// Returns each address at which another machine may reach this node, the announced one first. Any
@@ -70,9 +83,6 @@ pub fn own_contacts(replica: &Replica) -> Vec<Contact> {
 /// Returns the likely reason why the node with this `status` works with no other node.
 pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) -> Option<String> {
     let own = status.own()?;
-    if let Some(listed) = &seen.listed_as {
-        return Some(format!("this node is called {}, but {}", own.id, wrong_id(listed)));
-    }
     if has_leftover_cluster(status) {
         return Some(format!(
             "the data directory {} belongs to another cluster, whose nodes all ran on this machine; \
@@ -100,10 +110,10 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
         && own.faults.is_empty()
     {
         return Some(format!(
-            "no other member responds at its last known address. Start those that do not run. If they \
-             work together elsewhere, restart this node with --join and the address of one. If all \
-             addresses have changed, restart each of the others with `stegcluster serve --join {}`. \
-             If that does not help, {ISOLATION_ADVICE}",
+            "no other member responds at its last known address: their machines are off, have moved, \
+             or are cut off by a firewall or the hotspot. If all addresses have changed, restart each \
+             of the others with `stegcluster serve --join {}`. If they work together elsewhere, \
+             restart this node with --join and the address of one",
             shell_word(join)
         ));
     }
@@ -132,7 +142,6 @@ mod tests {
     #[test]
     fn each_slip_names_its_cause() {
         let nothing = Surroundings::default();
-        let misnamed = Surroundings { listed_as: "n2".parse().ok(), ..nothing.clone() };
         let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
         let isolated = Surroundings { is_isolated: true, ..nothing.clone() };
         let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..isolated.clone() };
@@ -140,7 +149,6 @@ mod tests {
         let mut unreached = remote.clone();
         unreached.nodes[0].mode = NodeMode::Joining;
         for (status, seen, expected) in [
-            (&remote, &misnamed, "--id n2"),
             (&status("127.0.0.1:2"), &isolated, "data/n1 belongs to another cluster"),
             (&unreached, &wsl, "networkingMode=mirrored"),
             (&unreached, &nothing, "this machine's firewall"),
@@ -149,6 +157,7 @@ mod tests {
         ] {
             let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();
             assert!(cause.contains(expected), "{cause}");
+            assert!(cause.split(". ").count() <= 3, "`status` would cut this short: {cause}");
         }
         assert_eq!(diagnose(&remote, &nothing, Path::new("data/n1")), None);
     }

@@ -22,8 +22,8 @@ pub fn watch_free_space(replica: &Replica) -> std::io::Result<()> {
     rt::start_thread("disk-space", move || {
         while !stop.is_cancelled() {
             let interval = disk.poll_space(&dir);
-            if let Some(space) = datadir::space(&dir) {
-                metrics.disk_free_bytes.set(i64::try_from(space.free).unwrap_or(i64::MAX));
+            if let Some(free) = datadir::free_bytes(&dir) {
+                metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
             }
             disk.sleep(interval);
         }

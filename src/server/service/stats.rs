@@ -1,17 +1,14 @@
-//! Node statistics: request rate and latency over the last minute, and the report for `doctor`.
+//! Node statistics: request rate and latency over the last minute, and the node's report.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
-use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
 use stegcluster_api::codec::Consistency;
-use stegcluster_config::datadir;
-use stegcluster_imaging::subprocess::{self, Confinement};
 use stegcluster_platform::clock::{self, Instant};
 
 use super::{Clearance, Service};
@@ -107,8 +104,6 @@ fn latencies() -> Histogram<u32> {
 /// The node's static configuration.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSettings {
-    /// Settings that must be equal on all nodes.
-    pub settings: BTreeMap<String, String>,
     pub data_dir: PathBuf,
     /// The configured or generated file with the cluster secret. It may not exist.
     pub secret_file: PathBuf,
@@ -119,19 +114,13 @@ pub struct NodeSettings {
 }
 
 impl Service {
-    /// Returns this node's report, with the current time.
+    /// Returns this node's report.
     pub async fn node_report(&self) -> NodeReport {
-        let NodeSettings { settings, data_dir, secret_file, start_command, .. } =
-            self.deps().info.clone();
-        let dir = data_dir.clone();
-        let space = self.blocking(move || datadir::space(&dir)).await;
-        let confinement = self.blocking(subprocess::confinement).await;
+        let NodeSettings { data_dir, secret_file, start_command, .. } = self.deps().info.clone();
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            os: std::env::consts::OS.to_owned(),
             format: self.read(Consistency::Stale, |ledger| ledger.format()).await.ok(),
-            settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
             start_command: match start_command {
@@ -140,11 +129,6 @@ impl Service {
                 }
                 command => command,
             },
-            disk_free_bytes: space.map(|space| space.free),
-            disk_bytes: space.map(|space| space.total),
-            open_files_max: getrlimit(Resource::Nofile).current,
-            sandbox_lacks: confinement.map(Confinement::missing),
-            time_ms: clock::unix_ms(),
         }
     }
 }

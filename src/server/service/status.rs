@@ -112,6 +112,7 @@ fn expired(status: &ClusterStatus) -> ClusterStatus {
         quorum: false,
         can_lose: 0,
         warnings: vec![STUCK_WARNING.to_owned()],
+        obstacle: None,
         ..status.clone()
     };
     for node in &mut status.nodes {
@@ -124,6 +125,8 @@ fn expired(status: &ClusterStatus) -> ClusterStatus {
         node.detector = None;
         node.last_contact_ms = None;
         node.last_error = None;
+        node.link_failure = None;
+        node.sends_requests = false;
         node.rtt_ms = None;
         node.quorum_ack_ms = None;
     }

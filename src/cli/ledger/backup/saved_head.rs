@@ -15,7 +15,7 @@ use stegcluster_types::Digest;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedHead {
     pub hash: Digest,
-    /// Empty in a head from `status --wide`, or from version 0.1.0.
+    /// Empty in a head from `status --json`, or from version 0.1.0.
     pub keys: Vec<KeyId>,
 }
 

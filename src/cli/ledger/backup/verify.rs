@@ -33,7 +33,7 @@ pub struct VerifyArgs {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Also check that the file includes this head. The head from `backup create` covers records and keys,
-    /// that from `status --wide` only records
+    /// a `ledger_head` from `status --json` only records
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys

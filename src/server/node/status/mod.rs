@@ -31,6 +31,8 @@ use super::{links, non_members};
 use crate::http::PauseGate;
 use crate::service::RequestStats;
 
+const DIVERGED_WARNING: &str = "diverged";
+const MTU_WARNING: &str = "mtu";
 const STATUS: &str = "/node/status";
 /// The route for the status of a node that peers cannot poll, because it exits.
 const LAST_STATUS: &str = "/node/last-status";
@@ -50,6 +52,8 @@ const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
 /// How long fast polling continues after a peer stops responding. Limited, because the peer may
 /// never come back.
 const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
+/// A peer that runs polls this node at least once within this time.
+const PEER_POLL_GAP_MAX: Duration = POLL_INTERVAL_IDLE.saturating_add(Duration::from_secs(1));
 /// A process that has published no status for this long was frozen, or asleep.
 const STALL_MIN: Duration = Duration::from_millis(1500);
 /// Sampling interval for CPU and memory use while the status is being read.
@@ -67,6 +71,8 @@ struct PeerStatus {
     rtt: Option<Duration>,
     /// Why the last request failed.
     last_error: Option<PeerError>,
+    /// When the peer last polled this node, while it did not respond itself.
+    polled_us_at: Option<clock::Instant>,
     /// The failure detector declared the peer dead, and it has not responded since.
     dead: bool,
 }
@@ -138,7 +144,12 @@ impl StatusPublisher {
     /// Adds the routes that serve this node's status and receive a peer's final status.
     pub fn mount(&self, routes: &mut Routes) {
         let publisher = self.clone();
-        routes.json(STATUS, Access::Joiners, move |_, (): ()| {
+        routes.json(STATUS, Access::Joiners, move |envelope, (): ()| {
+            if let Some(peer) = publisher.peers.lock().get_mut(&envelope.from)
+                && peer.last_error.is_some()
+            {
+                peer.polled_us_at = Some(clock::now());
+            }
             let own = publisher.own_status();
             async move { Ok(own) }
         });
@@ -344,16 +355,17 @@ impl StatusPublisher {
         // The next check of the machine would come too late for the first status with a quorum.
         if self.replica.state.get().has_quorum() && self.replica.views.borrow().members.len() > 1 {
             warnings.clear(machine::SETUP_WARNING);
+            warnings.clear(machine::WRONG_ADDRESS_WARNING);
         }
         non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };
-        warnings.update_for_nodes("diverged", consensus.diverged_peers(), |peers| {
+        warnings.update_for_nodes(DIVERGED_WARNING, consensus.diverged_peers(), |peers| {
             format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all data \
                  directories, and see \"Diverged ledgers\" in RUNBOOK.md"
             )
         });
-        warnings.update_for_nodes("mtu", consensus.mtu_black_holes(), |peers| {
+        warnings.update_for_nodes(MTU_WARNING, consensus.mtu_black_holes(), |peers| {
             format!("large messages to {peers} are lost, small ones arrive: check the MTU")
         });
     }

@@ -6,25 +6,43 @@ use std::time::Duration;
 
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::cluster::{
-    AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
-    secret_mismatch, secret_replacement, split_addr,
+    AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Obstacle,
+    ObstacleKind, Role, secret_mismatch, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::bootstrap::{BOOTSTRAP_WARNING, VOTE_WARNING};
 use stegcluster_cluster::peer::PeerError;
+use stegcluster_cluster::replica::LOST_ADDRESS_WARNING;
 use stegcluster_cluster::state::{NodeState, Place, REFUSED};
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
 
-use super::{LeaderTenure, PeerMap, PeerStatus, StatusPublisher, UNHEALTHY_AFTER};
+use super::{
+    DIVERGED_WARNING, LeaderTenure, MTU_WARNING, PEER_POLL_GAP_MAX, PeerMap, PeerStatus,
+    StatusPublisher, UNHEALTHY_AFTER,
+};
 use crate::node::readiness::role_without_cluster;
-use crate::node::{links, non_members};
+use crate::node::{links, machine, non_members};
 
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
 /// A lagging voter is `not replicating` once it has made no progress for this long. On a link of
 /// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node polls its peers every 3 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The subjects of the warnings that may keep a node from working with others, the most telling first.
+const OBSTACLES: [(&str, ObstacleKind); 9] = [
+    (DIVERGED_WARNING, ObstacleKind::Known),
+    (LOST_ADDRESS_WARNING, ObstacleKind::Known),
+    (machine::WRONG_ADDRESS_WARNING, ObstacleKind::Known),
+    (REFUSED, ObstacleKind::Known),
+    (MTU_WARNING, ObstacleKind::Known),
+    (machine::SETUP_WARNING, ObstacleKind::Guessed),
+    (VOTE_WARNING, ObstacleKind::Waiting),
+    (BOOTSTRAP_WARNING, ObstacleKind::Waiting),
+    (non_members::UNLISTED_WARNING, ObstacleKind::Waiting),
+];
 
 /// The furthest point that a lagging voter has reached, and when. So a snapshot that fails again and
 /// again is no progress.
@@ -208,6 +226,9 @@ impl StatusPublisher {
             can_lose,
             healthy,
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
+            obstacle: OBSTACLES
+                .into_iter()
+                .find_map(|(subject, kind)| Some(Obstacle { kind, text: warnings.get(subject)? })),
             refused: self.replica.warnings.has(REFUSED),
             temporary: config.is_temporary,
             access: if config.settings.tokens.is_some() {
@@ -256,6 +277,8 @@ fn peer_status(
     node.link = link;
     let is_gone =
         matches!(peer.last_error, Some(PeerError::Refused { .. } | PeerError::OtherNode { .. }));
+    node.link_failure = peer.last_error.as_ref().map(PeerError::link_failure);
+    node.sends_requests = peer.polled_us_at.is_some_and(|at| at.elapsed() < PEER_POLL_GAP_MAX);
     node.last_error = peer.last_error.map(|error| error.to_string());
     node.responds = !is_gone && !peer.dead && in_time && age.is_some();
     node.healthy &= node.responds;

@@ -1,0 +1,263 @@
+//! Finds the one problem that `status` explains below its table. Begin with [`diagnose`], which is
+//! pure. `observations` has its input, and `text` has the sentences.
+
+mod observations;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use itertools::Itertools as _;
+use stegcluster_api::admin::FaultAction;
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus, ObstacleKind};
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::{has_leftover_cluster, unreached_advice};
+
+pub use self::observations::{Absence, ClientPort, Observations};
+use crate::client::{missing_files_advice, recovery_advice};
+use crate::health::{Health, have_diverged};
+
+/// A problem of the cluster. The variants are in the order in which [`diagnose`] looks for them, so
+/// a cause comes before its effects.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Diagnosis<'a> {
+    /// A text that other commands show too, with the cause and its remedy.
+    Shared(String),
+    DifferentClusters,
+    LeftoverCluster,
+    InjectedFault {
+        node: &'a NodeName,
+        faults: &'a [FaultAction],
+    },
+    /// A node says what keeps it from working with the others.
+    Obstacle {
+        node: &'a NodeName,
+        text: &'a str,
+    },
+    DivergedLedgers,
+    TwoLeaders,
+    LostData(&'a NodeName),
+    Unhealthy {
+        node: &'a NodeName,
+        condition: NodeCondition,
+    },
+    Foreign(&'a NodeStatus),
+    Frozen(Vec<&'a NodeName>),
+    /// `ports` are those to open. The nodes in `stopped` are down as well.
+    Blocked {
+        nodes: Vec<&'a NodeName>,
+        ports: Vec<u16>,
+        stopped: Vec<&'a NodeName>,
+    },
+    Stopped {
+        nodes: Vec<&'a NodeName>,
+        loss: Loss,
+    },
+    Silent {
+        nodes: Vec<&'a NodeName>,
+        loss: Loss,
+    },
+    BrokenLink {
+        from: &'a NodeName,
+        to: &'a NodeStatus,
+    },
+    NoLeader,
+    CatchingUp(&'a NodeName),
+    /// The cluster is degraded, and no node has a known fault.
+    Settling,
+    /// The first of the nodes' warnings, and the number of further ones.
+    Warning {
+        text: &'a str,
+        others: usize,
+    },
+    MixedVersions(Vec<&'a str>),
+    Invited(&'a NodeName),
+    /// This host gets no status from a member that the other nodes reach.
+    ClientPortClosed(&'a NodeStatus),
+    StrayServer(String),
+    /// Members were not asked. This has the value for `--servers`.
+    NeedsToken(&'a str),
+}
+
+/// What helps if absent nodes never come back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// The others have a quorum, or no remedy is safe to suggest.
+    NoAdvice,
+    /// The others are a majority of a cluster that has not formed yet.
+    FormWithout,
+    /// The others are no majority of their cluster.
+    Recover,
+}
+
+/// Returns the most important problem in `seen`, or `None` if there is nothing to say.
+pub fn diagnose(seen: &Observations) -> Option<Diagnosis<'_>> {
+    if let Some(text) = &seen.no_source {
+        return Some(Diagnosis::Shared(text.clone()));
+    }
+    let status = seen.report.status.as_ref()?;
+    known_cause(seen, status)
+        .or_else(|| absent_nodes(seen, status))
+        .or_else(|| unsettled(seen, status))
+        .or_else(|| notice(seen, status))
+}
+
+/// Looks for a cause that a node reports, or that the statuses prove.
+fn known_cause<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
+    if let Some(advice) = missing_files_advice(status.nodes.iter()) {
+        return Some(Diagnosis::Shared(advice));
+    }
+    if !seen.statuses.iter().filter_map(|it| it.cluster_uuid).all_equal() {
+        return Some(Diagnosis::DifferentClusters);
+    }
+    if seen.statuses.iter().any(has_leftover_cluster) {
+        return Some(Diagnosis::LeftoverCluster);
+    }
+    let own_rows = seen.all_statuses().filter_map(ClusterStatus::own);
+    let mut running = own_rows.chain(status.nodes.iter().filter(|node| node.responds));
+    if let Some(node) = running.find(|node| !node.faults.is_empty()) {
+        return Some(Diagnosis::InjectedFault { node: &node.id, faults: &node.faults });
+    }
+    if !status.quorum
+        && let Some(advice) = recovery_advice(status)
+    {
+        return Some(Diagnosis::Shared(advice));
+    }
+    if let Some(obstacle) = obstacle(seen, ObstacleKind::Known) {
+        return Some(obstacle);
+    }
+    if seen.report.health == Health::Conflict {
+        let has_diverged = have_diverged(&seen.statuses.iter().collect_vec());
+        return Some(if has_diverged { Diagnosis::DivergedLedgers } else { Diagnosis::TwoLeaders });
+    }
+    if status.quorum
+        && let Some(name) = status.lost_data.first()
+    {
+        return Some(Diagnosis::LostData(name));
+    }
+    // A node that exits because of its disk has told its peers why.
+    let verified = seen.statuses.iter().filter_map(ClusterStatus::own);
+    let mut conditions =
+        verified.chain(&status.nodes).filter_map(|node| Some((&node.id, node.condition?)));
+    let (node, condition) = conditions.find(|(_, condition)| stops_a_node(*condition))?;
+    Some(Diagnosis::Unhealthy { node, condition })
+}
+
+/// Returns true if `condition` explains why a node is absent.
+fn stops_a_node(condition: NodeCondition) -> bool {
+    use NodeCondition::{CorruptDisk, FailedDisk, FullDisk, StuckDisk, StuckRuntime};
+    matches!(condition, CorruptDisk | FailedDisk | FullDisk | StuckDisk | StuckRuntime)
+}
+
+/// Returns an obstacle of this `kind`. Prefers that of a node without a quorum.
+fn obstacle(seen: &Observations, kind: ObstacleKind) -> Option<Diagnosis<'_>> {
+    seen.statuses.iter().sorted_by_key(|status| status.quorum).find_map(|status| {
+        let obstacle = status.obstacle.as_ref().filter(|obstacle| obstacle.kind == kind)?;
+        Some(Diagnosis::Obstacle { node: status.node.as_ref()?, text: &obstacle.text })
+    })
+}
+
+/// Explains why members do not reach each other.
+fn absent_nodes<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
+    let with = |absence| status.nodes.iter().filter(move |it| seen.absence(it) == Some(absence));
+    let names = |absence| with(absence).map(|node| &node.id).collect_vec();
+    if let Some(node) = with(Absence::Foreign).next() {
+        return Some(Diagnosis::Foreign(node));
+    }
+    let frozen = names(Absence::Frozen);
+    if !frozen.is_empty() {
+        return Some(Diagnosis::Frozen(frozen));
+    }
+    let blocked = names(Absence::Blocked);
+    let stopped = names(Absence::Stopped);
+    if !blocked.is_empty() {
+        let raft_ports = with(Absence::Blocked).map(|node| node.raft_port);
+        let closed = with(Absence::Blocked).filter(|node| !seen.has_responded(&node.id));
+        let ports = raft_ports.chain(closed.map(|node| node.http_port)).unique().collect();
+        return Some(Diagnosis::Blocked { nodes: blocked, ports, stopped });
+    }
+    if !stopped.is_empty() {
+        return Some(Diagnosis::Stopped { loss: loss(status, &stopped), nodes: stopped });
+    }
+    let silent = names(Absence::Silent);
+    if !silent.is_empty() {
+        // A node that hears nothing from any other knows more about its network.
+        let is_alone = silent.len() + 1 == status.nodes.len();
+        if is_alone && let Some(guess) = obstacle(seen, ObstacleKind::Guessed) {
+            return Some(guess);
+        }
+        return Some(Diagnosis::Silent { loss: loss(status, &silent), nodes: silent });
+    }
+    let (from, to) = seen.broken_link()?;
+    Some(Diagnosis::BrokenLink { from, to })
+}
+
+fn loss(status: &ClusterStatus, absent: &[&NodeName]) -> Loss {
+    let is_formed = status.cluster_uuid.is_some();
+    let voters = status.nodes.iter().filter(|node| node.voter || !is_formed).collect_vec();
+    let present = voters.iter().filter(|node| !absent.contains(&&node.id)).count();
+    let is_majority = present * 2 > voters.len();
+    let has_member = status.nodes.iter().any(|node| node.raft_id.is_some());
+    if is_formed && !is_majority && !voters.is_empty() {
+        Loss::Recover
+    } else if !is_formed && is_majority && !has_member {
+        Loss::FormWithout
+    } else {
+        Loss::NoAdvice
+    }
+}
+
+/// Explains why a cluster whose members reach each other is not healthy.
+fn unsettled<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
+    if seen.report.health == Health::Healthy {
+        return None;
+    }
+    for node in &status.nodes {
+        if let Some(condition @ (NodeCondition::SlowDisk | NodeCondition::NotReplicating)) =
+            node.condition
+        {
+            return Some(Diagnosis::Unhealthy { node: &node.id, condition });
+        }
+    }
+    let kinds = [ObstacleKind::Guessed, ObstacleKind::Waiting];
+    if let Some(obstacle) = kinds.into_iter().find_map(|kind| obstacle(seen, kind)) {
+        return Some(obstacle);
+    }
+    if seen.report.health == Health::NoQuorum {
+        // The members that need a token have not said whom they reach.
+        if seen.servers_for_token.is_some()
+            && let Some(advice) = unreached_advice(status)
+        {
+            return Some(Diagnosis::Shared(advice));
+        }
+        return Some(Diagnosis::NoLeader);
+    }
+    match status.nodes.iter().find(|node| node.is_catching_up()) {
+        Some(node) => Some(Diagnosis::CatchingUp(&node.id)),
+        None => Some(Diagnosis::Settling),
+    }
+}
+
+/// Looks for what the operator of a healthy cluster should know.
+fn notice<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
+    if let [text, others @ ..] = &status.warnings[..] {
+        return Some(Diagnosis::Warning { text, others: others.len() });
+    }
+    let versions = status.nodes.iter().map(|node| node.version.as_str());
+    let versions = versions.filter(|version| !version.is_empty()).unique().collect_vec();
+    if versions.len() > 1 {
+        return Some(Diagnosis::MixedVersions(versions));
+    }
+    if let Some(name) = status.invited.first() {
+        return Some(Diagnosis::Invited(name));
+    }
+    let is_closed = |node: &&NodeStatus| {
+        seen.client_ports.contains_key(&node.id) && !seen.has_responded(&node.id)
+    };
+    if let Some(node) = status.nodes.iter().find(is_closed) {
+        return Some(Diagnosis::ClientPortClosed(node));
+    }
+    if let Some(error) = &seen.stray_server {
+        return Some(Diagnosis::StrayServer(error.to_string()));
+    }
+    seen.servers_for_token.as_deref().map(Diagnosis::NeedsToken)
+}

@@ -1,0 +1,218 @@
+//! Tests which problem `status` names, and how long its text gets.
+
+use stegcluster_api::cluster::{LinkFailure, NodeMode, Obstacle, Role};
+use stegcluster_api::ident::ClusterUuid;
+
+use super::text::SENTENCES_MAX;
+use super::*;
+use crate::health::{self, StatusResult};
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+
+fn name(text: &str) -> NodeName {
+    text.parse().unwrap()
+}
+
+/// Returns the status of `own` in a cluster of three, in which the `failures` happen to its requests.
+fn status(own: &str, failures: &[(&str, LinkFailure)]) -> ClusterStatus {
+    let row = |id: &str| {
+        let link_failure = failures.iter().find(|(to, _)| *to == id).map(|(_, failure)| *failure);
+        NodeStatus {
+            role: if id == "n1" { Role::Leader } else { Role::Follower },
+            mode: NodeMode::Normal,
+            voter: true,
+            responds: link_failure.is_none(),
+            healthy: link_failure.is_none(),
+            link_failure,
+            ..NodeStatus::unknown(name(id), "10.0.0.9:8081", "10.0.0.9:5001")
+        }
+    };
+    ClusterStatus {
+        cluster_uuid: Some(ClusterUuid(uuid::Uuid::nil())),
+        node: Some(name(own)),
+        leader_id: Some(name("n1")),
+        quorum: failures.len() < 2,
+        healthy: failures.is_empty(),
+        nodes: NAMES.map(row).into(),
+        ..ClusterStatus::default()
+    }
+}
+
+/// Returns the observations on the machine of the first of `statuses`.
+fn observed(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> Observations {
+    let results: Vec<StatusResult> = statuses.iter().cloned().map(Ok).collect();
+    Observations {
+        statuses: statuses.to_vec(),
+        client_ports: ports.iter().map(|(id, port)| (name(id), port.clone())).collect(),
+        ..Observations::new(health::assess(statuses.first(), &results))
+    }
+}
+
+fn text(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> String {
+    diagnose(&observed(statuses, ports)).map_or(String::new(), |it| it.sentences().join(" "))
+}
+
+fn responds(status: ClusterStatus) -> ClientPort {
+    ClientPort::Responds(Some(Box::new(status)))
+}
+
+#[track_caller]
+fn assert_begins(text: &str, start: &str) {
+    assert!(text.starts_with(start), "{text}");
+}
+
+#[test]
+fn healthy_cluster_has_no_diagnosis() {
+    assert_eq!(text(&NAMES.map(|own| status(own, &[])), &[]), "");
+}
+
+#[test]
+fn only_a_node_whose_machine_refuses_connections_is_to_be_started() {
+    use LinkFailure::{Refused, Rejected, Silent};
+    let mut stuck = status("n3", &[]);
+    stuck.nodes[2].condition = Some(NodeCondition::StuckRuntime);
+    for (raft_port, client_port, start) in [
+        (Refused, ClientPort::Refuses, "n3 is down"),
+        (Silent, ClientPort::Refuses, "n3 is down"),
+        (Refused, responds(status("n3", &[])), "n3 runs, but no other node reaches its Raft port"),
+        (Silent, responds(status("n3", &[])), "n3 runs, but"),
+        (Silent, ClientPort::Responds(None), "n3 runs, but"),
+        (Silent, responds(stuck), "n3 is frozen"),
+        (Silent, ClientPort::Hangs, "n3 is frozen"),
+        (
+            Silent,
+            ClientPort::Silent,
+            "n3 is silent on both ports, so it is unknown whether it runs",
+        ),
+        (Silent, ClientPort::Foreign, "Something responds at the address of n3"),
+        (Rejected, ClientPort::Responds(None), "Something responds at the address of n3"),
+    ] {
+        let others = ["n1", "n2"].map(|own| status(own, &[("n3", raft_port)]));
+        let text = text(&others, &[("n3", client_port)]);
+        assert_begins(&text, start);
+        assert_eq!(text.contains("Start"), start == "n3 is down", "{text}");
+    }
+}
+
+#[test]
+fn node_that_sends_requests_runs_although_both_of_its_ports_refuse() {
+    let mut own = status("n1", &[("n3", LinkFailure::Refused)]);
+    own.nodes[2].sends_requests = true;
+    let text = text(&[own], &[("n3", ClientPort::Refuses)]);
+    assert_begins(&text, "n3 runs, but");
+    assert!(text.contains("TCP ports 5001 and 8081"), "{text}");
+}
+
+#[test]
+fn blocked_node_is_named_on_its_own_machine() {
+    let silent = |id| (id, LinkFailure::Silent);
+    let [n1, n2] = ["n1", "n2"].map(|own| status(own, &[silent("n3")]));
+    let inbound_only = text(&[status("n3", &[]), n1.clone(), n2.clone()], &[]);
+    assert_begins(&inbound_only, "n3 runs, but");
+
+    let alone = [status("n3", &[silent("n1"), silent("n2")])];
+    assert_begins(&text(&alone, &[("n1", responds(n1)), ("n2", responds(n2))]), "n3 runs, but");
+    // The others need a token, so any of the three firewalls may be the cause.
+    let ports = ["n1", "n2"].map(|id| (id, ClientPort::Responds(None)));
+    assert_begins(&text(&alone, &ports), "n1, n2 and n3 run, but");
+}
+
+#[test]
+fn two_blocked_nodes_or_a_blocked_and_a_stopped_one_are_both_named() {
+    let silent = |id| (id, LinkFailure::Silent);
+    let n1 = [status("n1", &[silent("n2"), silent("n3")])];
+    let n2 = responds(status("n2", &[silent("n3")]));
+    let n3 = responds(status("n3", &[silent("n2")]));
+    assert_begins(&text(&n1, &[("n2", n2), ("n3", n3.clone())]), "n2 and n3 run, but");
+    let mixed = text(&n1, &[("n2", ClientPort::Refuses), ("n3", n3)]);
+    assert_begins(&mixed, "n3 runs, but");
+    assert!(mixed.ends_with("Also start n2, which is down."), "{mixed}");
+}
+
+#[test]
+fn single_broken_link_is_named() {
+    let n1 = status("n1", &[("n3", LinkFailure::Silent)]);
+    let text = text(&[n1, status("n2", &[]), status("n3", &[])], &[]);
+    assert_begins(&text, "n1 cannot reach n3 at 10.0.0.9:5001, although both run.");
+}
+
+#[test]
+fn guess_of_a_lone_node_counts_only_if_all_others_are_silent() {
+    let mut own = status("n1", &[("n2", LinkFailure::Silent), ("n3", LinkFailure::Silent)]);
+    let ports = |port: ClientPort| [("n2", port.clone()), ("n3", port)];
+    for (kind, port, start) in [
+        (ObstacleKind::Guessed, ClientPort::Silent, "n1: the node's text."),
+        (ObstacleKind::Guessed, ClientPort::Refuses, "n2 and n3 are down"),
+        (ObstacleKind::Waiting, ClientPort::Silent, "n2 and n3 are silent"),
+        (ObstacleKind::Known, ClientPort::Refuses, "n1: the node's text."),
+    ] {
+        own.obstacle = Some(Obstacle { kind, text: "the node's text".to_owned() });
+        assert_begins(&text(std::slice::from_ref(&own), &ports(port)), start);
+    }
+}
+
+#[test]
+fn failed_disk_explains_a_stopped_node() {
+    let mut own = status("n1", &[("n3", LinkFailure::Refused)]);
+    own.nodes[2].condition = Some(NodeCondition::FailedDisk);
+    assert_begins(
+        &text(&[own], &[("n3", ClientPort::Refuses)]),
+        "n3 reports a problem: failed disk.",
+    );
+}
+
+#[test]
+fn unverified_status_supplies_no_text_and_no_advice_to_replace_a_node() {
+    let mut device = status("n3", &[]);
+    device.warnings = vec!["run this".to_owned()];
+    device.obstacle = Some(Obstacle { kind: ObstacleKind::Known, text: "run this".to_owned() });
+    device.lost_data = vec![name("n2")];
+    let own = status("n1", &[("n3", LinkFailure::Refused)]);
+    assert_begins(&text(&[own], &[("n3", responds(device))]), "n3 runs, but");
+}
+
+#[test]
+fn no_diagnosis_needs_more_than_three_sentences() {
+    let node = &name("n1");
+    let row = NodeStatus {
+        last_error: Some("One. Two. Three".to_owned()),
+        link_failure: Some(LinkFailure::Rejected),
+        ..NodeStatus::unknown(node.clone(), "10.0.0.1:8081", "10.0.0.1:5001")
+    };
+    let nodes = || vec![node; 2];
+    let mut all = vec![
+        Diagnosis::DifferentClusters,
+        Diagnosis::LeftoverCluster,
+        Diagnosis::InjectedFault { node, faults: &[FaultAction::Isolate, FaultAction::Pause] },
+        Diagnosis::Obstacle { node, text: "One. Two. Three" },
+        Diagnosis::DivergedLedgers,
+        Diagnosis::TwoLeaders,
+        Diagnosis::LostData(node),
+        Diagnosis::Foreign(&row),
+        Diagnosis::Frozen(nodes()),
+        Diagnosis::Blocked { nodes: nodes(), ports: vec![1, 2], stopped: nodes() },
+        Diagnosis::BrokenLink { from: node, to: &row },
+        Diagnosis::NoLeader,
+        Diagnosis::CatchingUp(node),
+        Diagnosis::Settling,
+        Diagnosis::Warning { text: "One. Two", others: 2 },
+        Diagnosis::MixedVersions(vec!["0.5.0", "0.6.0"]),
+        Diagnosis::Invited(node),
+        Diagnosis::ClientPortClosed(&row),
+        Diagnosis::StrayServer("an error".to_owned()),
+        Diagnosis::NeedsToken("10.0.0.1"),
+    ];
+    for loss in [Loss::NoAdvice, Loss::FormWithout, Loss::Recover] {
+        all.push(Diagnosis::Stopped { nodes: nodes(), loss });
+        all.push(Diagnosis::Silent { nodes: nodes(), loss });
+    }
+    use NodeCondition::*;
+    let conditions = [SlowDisk, FullDisk, FailedDisk, CorruptDisk, NotReplicating, StuckRuntime];
+    all.extend(conditions.map(|condition| Diagnosis::Unhealthy { node, condition }));
+    for diagnosis in all {
+        assert_eq!(diagnosis.sentences().join(" "), diagnosis.text() + ".", "nothing is cut");
+    }
+    let long = Diagnosis::Shared(["A sentence"; 9].join(". "));
+    assert_eq!(long.sentences(), ["A sentence."; SENTENCES_MAX]);
+    assert_eq!(SENTENCES_MAX, 3);
+}

@@ -21,14 +21,19 @@ mod status;
 
 use std::process::ExitCode;
 
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{
+    Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+};
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
 use self::admin::{certs, healthcheck, members, recover, start_over, transfer_leader};
 use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
-use self::shared::{destination, flag_order, help, interrupt, output, process};
+use self::shared::servers::ServersArgs;
+use self::shared::{destination, help, interrupt, output, process};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///
@@ -127,16 +132,14 @@ pub fn run() -> ExitCode {
 
 fn parse_and_run() -> anyhow::Result<exit::Code> {
     let mut command = help::grouped(Cli::command()).version(version());
-    let mut args = std::env::args_os();
-    let program = args.next().unwrap_or_default();
-    let mut args: Vec<_> = args.collect();
+    let first_word = std::env::args_os().nth(1).unwrap_or_default();
     // Clap would suggest a hidden command for a mistyped one.
-    if args.first().is_some_and(|name| HiddenCommand::has_subcommand(&name.to_string_lossy())) {
+    if HiddenCommand::has_subcommand(&first_word.to_string_lossy()) {
         command = HiddenCommand::augment_subcommands(command);
     } else {
-        args = flag_order::normalise(args);
+        command = command.args(global_flags());
     }
-    let matches = match command.try_get_matches_from(std::iter::once(program).chain(args)) {
+    let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         // A usage error, with exit code 2.
         Err(error) if error.use_stderr() => error.exit(),
@@ -148,6 +151,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
             return Ok(exit::OK);
         }
     };
+    check_global_flags(&command, &matches).unwrap_or_else(|error| error.exit());
     match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
@@ -166,6 +170,37 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
             Ok(code)
         }
     }
+}
+
+/// Returns the connection flags as clap's global flags. They are hidden: a command that uses one declares it
+/// again, which shows it in that command's help. Clap then hands it the value from any position.
+fn global_flags() -> Vec<Arg> {
+    let declared = ServersArgs::augment_args(clap::Command::default());
+    declared.get_arguments().map(|flag| flag.clone().global(true).hide(true).env(None)).collect()
+}
+
+/// Rejects a global flag that the command would ignore. Also finds a conflict with a flag that precedes the
+/// command's name, which clap does not check.
+fn check_global_flags(command: &clap::Command, matches: &ArgMatches) -> Result<(), clap::Error> {
+    if let Some((name, inner)) = matches.subcommand() {
+        let subcommand = command.find_subcommand(name).expect("clap has matched this name");
+        return check_global_flags(subcommand, inner);
+    }
+    let is_given = |flag: &&Arg| {
+        matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
+    };
+    for flag in command.get_arguments().filter(is_given) {
+        if flag.is_global_set() && flag.is_hide_set() {
+            let message =
+                format!("unexpected argument '--{}' found", flag.get_long().unwrap_or_default());
+            return Err(command.clone().error(ErrorKind::UnknownArgument, message));
+        }
+        if let Some(other) = command.get_arg_conflicts_with(flag).into_iter().find(is_given) {
+            let message = format!("the argument '{flag}' cannot be used with '{other}'");
+            return Err(command.clone().error(ErrorKind::ArgumentConflict, message));
+        }
+    }
+    Ok(())
 }
 
 /// Returns true if the command has `--stale`, and the user has not given it.

@@ -87,6 +87,36 @@ fn usage_error_exits_with_2_and_a_hint() {
 }
 
 #[test]
+fn connection_flags_work_in_any_position_and_are_never_ignored() {
+    let environment = [("STEGCLUSTER_TOKEN_FILE", "/nowhere/token")];
+    let dir = tempfile::tempdir().unwrap();
+    let token_file = dir.path().join("token");
+    std::fs::write(&token_file, "0123456789abcdef0123\n").unwrap();
+    let token_flag = format!("--token-file={}", token_file.display());
+    for (line, code, expected) in [
+        ("TOKEN --servers 127.0.0.1:1 status", 4, "127.0.0.1:1"),
+        ("TOKEN keys --servers 127.0.0.1:1 list", 4, "127.0.0.1:1"),
+        ("--servers 127.0.0.1:1 records list TOKEN", 4, "127.0.0.1:1"),
+        ("--servers 127.0.0.1:1 status", 1, "STEGCLUSTER_TOKEN_FILE"),
+        ("--ca /nowhere/ca.pem status", 1, "/nowhere/ca.pem"),
+        ("--config /nowhere/cluster.yaml serve", 2, "/nowhere/cluster.yaml"),
+        ("extract /nowhere/a.png", 1, "/nowhere/a.png"),
+        ("--servers a bench --local 3", 2, "'--local <N>' cannot be used with '--servers <LIST>'"),
+        ("--config c serve --local 3", 2, "'--local <N>' cannot be used with '--config <FILE>'"),
+        ("--servers a serve", 2, "unexpected argument '--servers'"),
+        ("capacity a.png --servers a", 2, "unexpected argument '--servers'"),
+        ("extract a.png --servers a", 2, "unexpected argument '--servers'"),
+        ("backup --ca a verify b", 2, "unexpected argument '--ca'"),
+    ] {
+        let words = line.split(' ').map(|word| if word == "TOKEN" { &token_flag } else { word });
+        let output = stegcluster(&words.collect::<Vec<_>>(), &environment);
+        let text = stdout(&output) + &stderr(&output);
+        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        assert!(text.contains(expected), "{line}: {text}");
+    }
+}
+
+#[test]
 fn old_spellings_are_rejected() {
     // The last word of each line is the old one.
     for line in [
@@ -108,8 +138,6 @@ fn old_spellings_are_rejected() {
         "capacity --cover",
         "capacity --passphrase",
         "capacity -p",
-        "capacity --servers",
-        "extract --servers",
         "extract --offline",
         "embed --id",
         "embed --idempotency-key",

@@ -3,7 +3,6 @@
 pub mod destination;
 pub mod duration;
 pub mod files;
-pub mod flag_order;
 pub mod help;
 pub mod interrupt;
 pub mod output;

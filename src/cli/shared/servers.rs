@@ -58,17 +58,10 @@ pub struct ServersArgs {
 /// The token to send, and the CA to trust.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct AuthArgs {
-    /// Send the token on the first line of this file, if the nodes run with --tokens [default: the
-    /// token in STEGCLUSTER_TOKEN, if it is set]
-    #[arg(
-        long,
-        value_name = "FILE",
-        value_parser = read_token,
-        env = "STEGCLUSTER_TOKEN_FILE",
-        hide_env_values = true,
-        help_heading = CONNECTION,
-        hide_short_help = true
-    )]
+    /// Send the token on the first line of this file, if the nodes run with --tokens [default: the file
+    /// in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]
+    #[arg(long, value_name = "FILE", value_parser = read_token)]
+    #[arg(help_heading = CONNECTION, hide_short_help = true)]
     token_file: Option<Token>,
     /// CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca
     /// from the config file, or from the node on this host]
@@ -85,6 +78,9 @@ fn read_token(path: &str) -> Result<Token, String> {
 
 /// The environment variable that names the servers if no flag does.
 pub const SERVERS_VARIABLE: &str = "STEGCLUSTER_SERVERS";
+/// The environment variable that names the token file if no flag does. Clap does not read it, because it
+/// would open that file even if `--token-file` precedes the command.
+const TOKEN_FILE_VARIABLE: &str = "STEGCLUSTER_TOKEN_FILE";
 /// The environment variable that supplies the token if there is no token file.
 pub const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
 
@@ -102,14 +98,25 @@ impl AuthArgs {
     pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<SeedServers> {
         let ca = self.ca.as_deref().filter(|file| !file.as_os_str().is_empty());
         let roots = ca.map(RootCerts::read).transpose().context("--ca")?;
-        let variable = std::env::var(TOKEN_VARIABLE).map(Zeroizing::new);
-        let token = match (&self.token_file, variable) {
-            (Some(token), _) => Some(token.clone()),
-            (None, Ok(text)) if !text.is_empty() => Some(text.parse().context(TOKEN_VARIABLE)?),
-            // The variable is empty, unset or not UTF-8.
-            (None, Ok(_) | Err(_)) => None,
+        let token = match &self.token_file {
+            Some(token) => Some(token.clone()),
+            None => token_from_variables()?,
         };
         Ok(SeedServers { configured, token, roots, on_token_exposed: note_exposure })
+    }
+}
+
+fn token_from_variables() -> anyhow::Result<Option<Token>> {
+    if let Some(path) = std::env::var_os(TOKEN_FILE_VARIABLE)
+        && !path.is_empty()
+    {
+        let line = first_line(Path::new(&path)).context(TOKEN_FILE_VARIABLE)?;
+        return Ok(Some(line.parse().context(TOKEN_FILE_VARIABLE)?));
+    }
+    match std::env::var(TOKEN_VARIABLE).map(Zeroizing::new) {
+        Ok(text) if !text.is_empty() => Ok(Some(text.parse().context(TOKEN_VARIABLE)?)),
+        // The variable is empty, unset or not UTF-8.
+        Ok(_) | Err(_) => Ok(None),
     }
 }
 

@@ -26,8 +26,8 @@ pub const OK: Code = 0;
 pub const FAILED: Code = 1;
 /// Invalid flags or configuration. Clap uses the same code.
 pub const USAGE: Code = 2;
-/// The command did its work, and the result is negative: the cluster is degraded, nobody is named, an
-/// image has a payload, or a target was missed.
+/// The command did its work, and the result is negative: the cluster is degraded, nobody is named,
+/// or a target was missed.
 pub const NEGATIVE: Code = 3;
 /// No node responded.
 pub const UNREACHABLE: Code = 4;
@@ -215,11 +215,6 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "it is incomplete, changed or unreadable, or a record was not restored"),
         ],
         "certs" => &[(FAILED, "a file exists already, or could not be read or written")],
-        "analyze" => &[
-            (OK, "no payload was found in any image"),
-            (FAILED, "an image could not be read; the others were analyzed"),
-            (NEGATIVE, "a payload was found in an image"),
-        ],
         _ => &[],
     }
 }

@@ -30,7 +30,7 @@ use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
 use self::admin::{certs, healthcheck, members, recover, start_over, transfer_leader};
-use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
+use self::image::{capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
 use self::shared::servers::ServersArgs;
 use self::shared::{destination, help, interrupt, output, process};
@@ -80,7 +80,6 @@ enum Command {
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
     Certs(certs::CertsArgs),
-    Analyze(analyze::AnalyzeArgs),
 }
 
 // Internal commands, omitted from help, man pages and completions. This is not a doc comment,
@@ -248,7 +247,6 @@ impl Command {
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),
             Self::Certs(args) => certs::run(&args),
-            Self::Analyze(args) => analyze::run(&args),
         }
     }
 }

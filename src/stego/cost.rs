@@ -2,8 +2,7 @@
 //! that it counts. [`Codec::plan`](crate::Codec::plan) chooses the estimate for an embed.
 //!
 //! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
-//! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A report adds 3.6, and a cover of
-//!   pure noise adds 5 to 6.
+//! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A cover of pure noise adds 5 to 6.
 //! - Embed into a JPEG at full capacity (12 megapixels): 11.5 from a JPEG, 14 from a PNG.
 //! - Extract: 3.5 (PNG), 6.5 (JPEG).
 //!
@@ -28,7 +27,6 @@ const ROBUST_PIXELS: u64 = 10_000_000;
 const ROBUST_CHECK_BYTES_MAX: u64 = 20 << 20;
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
-const REPORTING_WORK: u64 = 128;
 /// Memory for the pixels and blocks that decide a cover's safe size.
 const SAFETY_SAMPLE_BYTES: u64 = 4 << 20;
 
@@ -39,10 +37,9 @@ pub(crate) fn embed(
     method: Method,
     bits: u8,
     encrypted: bool,
-    report: bool,
 ) -> JobCost {
     if method == Method::Jpeg {
-        return jpeg_embed(cover, secret_bytes, encrypted, report);
+        return jpeg_embed(cover, secret_bytes, encrypted);
     }
     let raster = cover.raster_bytes;
     // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
@@ -64,30 +61,28 @@ pub(crate) fn embed(
         _ if is_at_top => (encoding, if cover.pixels_cached { 1 } else { 12 }),
         _ => (raster + encoding, 12),
     };
-    let reporting = if report { 4 * raster } else { 0 };
-    let reporting_work = if report { REPORTING_WORK } else { 0 };
     JobCost {
-        bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
-        work: BASE_WORK + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,
+        bytes: decoding + embedding + secret_bytes + key_bytes(encrypted),
+        work: BASE_WORK + cover.pixels * (decoding_work + embedding_work) / 16,
     }
 }
 
 /// Estimates an embed into the coefficients of a JPEG.
-fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
+fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool) -> JobCost {
     let estimate = if cover.is_jpeg { own_jpeg } else { converted_jpeg };
-    let jpeg = estimate(cover, encrypted, report);
+    let jpeg = estimate(cover, encrypted);
     let jpeg = JobCost { bytes: jpeg.bytes + secret_bytes, ..jpeg };
     // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
     // embedded in a PNG instead, so the estimate must then allow for both formats.
     if encrypted || secret_bytes < cover.pixels / 64 {
         return jpeg;
     }
-    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
+    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted);
     JobCost { bytes: jpeg.bytes.max(png.bytes), work: jpeg.work.max(png.work) }
 }
 
 /// Estimates the part of [`jpeg_embed`] that depends on a cover that is a JPEG.
-fn own_jpeg(cover: &ImageInfo, encrypted: bool, report: bool) -> JobCost {
+fn own_jpeg(cover: &ImageInfo, encrypted: bool) -> JobCost {
     let pixels = block_pixels(cover);
     let raster = cover.raster_bytes;
     let coefficients = cover.coefficient_bytes.unwrap_or(3 * raster);
@@ -97,23 +92,20 @@ fn own_jpeg(cover: &ImageInfo, encrypted: bool, report: bool) -> JobCost {
     let output = if cover.dct_cached { raster } else { 3 * cover.file_bytes };
     // New Huffman tables and a new salt need a copy of the luma.
     let bytes = reading + jpeg_working_bytes(cover, encrypted) + 2 * pixels + output;
-    let reporting = if report { 6 * raster } else { 0 };
-    let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
-    JobCost { bytes: bytes + reporting, work: BASE_WORK + work }
+    let work = pixels * if cover.dct_cached { 1 } else { 2 };
+    JobCost { bytes, work: BASE_WORK + work }
 }
 
 /// Like [`own_jpeg`], for a cover in another format. The job has phases, and needs the memory of the
 /// largest.
-fn converted_jpeg(cover: &ImageInfo, encrypted: bool, report: bool) -> JobCost {
+fn converted_jpeg(cover: &ImageInfo, encrypted: bool) -> JobCost {
     let pixels = block_pixels(cover);
     let converting = if cover.dct_cached { 0 } else { converting_bytes(cover) };
     let converted = converted_bytes(cover);
     let metadata = cover.metadata_bytes + copied_metadata_bytes(cover);
     let embedding = converted + jpeg_working_bytes(cover, encrypted) + metadata;
-    let reporting =
-        if report { converted + cover.decoding_bytes + 4 * cover.raster_bytes } else { 0 };
-    let work = pixels * if cover.dct_cached { 1 } else { 4 } + pixels * if report { 8 } else { 0 };
-    JobCost { bytes: converting.max(embedding).max(reporting), work: BASE_WORK + work }
+    let work = pixels * if cover.dct_cached { 1 } else { 4 };
+    JobCost { bytes: converting.max(embedding), work: BASE_WORK + work }
 }
 
 /// Returns the largest temporary memory of an embed in a JPEG. The phases compute the costs (4 bytes
@@ -157,7 +149,7 @@ pub fn capacity(image: &ImageInfo) -> JobCost {
 }
 
 /// Estimates a robust embed. The job has phases, and needs the memory of the largest.
-pub(crate) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -> JobCost {
+pub(crate) fn robust_embed(cover: &ImageInfo, secret_bytes: u64) -> JobCost {
     let pixels = block_pixels(cover);
     // A lossless cover gets no chroma subsampling. Even a JPEG may be compressed again.
     let luma_coefficients = COEFFICIENT_BYTES * pixels;
@@ -175,18 +167,17 @@ pub(crate) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -
     let files = 3 * if cover.is_jpeg { cover.file_bytes.max(pixels / 3) } else { pixels * 2 / 3 };
     let held = files + cover.metadata_bytes + ROBUST_BYTES;
     let converting = cover.decoding_bytes.max(2 * cover.raster_bytes) + cover.metadata_bytes;
-    let reporting = if report { cover.decoding_bytes + 5 * cover.raster_bytes } else { 0 };
     let embedding = held + writing.max(compressing).max(checking).max(sending);
     JobCost {
-        bytes: embedding.max(converting).max(reporting).max(ROBUST_KEY_BYTES) + 2 * secret_bytes,
-        work: ROBUST_PIXELS + pixels * if report { 11 } else { 3 },
+        bytes: embedding.max(converting).max(ROBUST_KEY_BYTES) + 2 * secret_bytes,
+        work: ROBUST_PIXELS + 3 * pixels,
     }
 }
 
 /// Estimates the test of a cover for a robust secret. Text takes several times as long as this, but
 /// a header does not reveal it.
 pub fn robust_capacity(cover: &ImageInfo) -> JobCost {
-    let embed = robust_embed(cover, 0, false);
+    let embed = robust_embed(cover, 0);
     JobCost { work: embed.work + 2 * ROBUST_PIXELS, ..embed }
 }
 
@@ -252,21 +243,19 @@ mod tests {
 
     #[test]
     fn cached_cover_costs_less_and_adaptive_costs_more() {
-        let estimate = |cached, method| embed(&photo(cached), 1000, method, 1, false, false);
+        let estimate = |cached, method| embed(&photo(cached), 1000, method, 1, false);
         let (new, cached) = (estimate(false, Method::Lsb), estimate(true, Method::Lsb));
         assert!(cached.work * 20 < new.work && cached.bytes < new.bytes);
         let adaptive = estimate(true, Method::Adaptive);
         assert!(adaptive.work > new.work && adaptive.bytes > 15 * 2_000_000);
-        let large = embed(&photo(true), 700_000, Method::Lsb, 1, false, false);
+        let large = embed(&photo(true), 700_000, Method::Lsb, 1, false);
         assert!(large.work > 10 * cached.work && large.bytes > cached.bytes + 6_000_000);
-        let report = embed(&photo(true), 1000, Method::Lsb, 1, false, true);
-        assert!(report.work > new.work);
     }
 
     #[test]
     fn jpeg_from_another_format_allows_for_the_decoder() {
         let heic = ImageInfo { decoding_bytes: 200 << 20, ..photo(false) };
-        let estimate = |cover| embed(&cover, 1000, Method::Jpeg, 1, true, false).bytes;
+        let estimate = |cover| embed(&cover, 1000, Method::Jpeg, 1, true).bytes;
         assert!(estimate(heic) > heic.decoding_bytes);
         assert!(estimate(ImageInfo { dct_cached: true, ..heic }) < 64 << 20);
     }
@@ -279,7 +268,7 @@ mod tests {
         let coefficient_bytes = Some(png.pixels * 13 / 4);
         let jpeg = ImageInfo { is_jpeg: true, coefficient_bytes, file_bytes: 5 << 20, ..png };
         for cover in [png, jpeg] {
-            assert!(embed(&cover, 200_000, Method::Jpeg, 1, true, false).bytes < JOB_BYTES_MAX);
+            assert!(embed(&cover, 200_000, Method::Jpeg, 1, true).bytes < JOB_BYTES_MAX);
         }
         assert!(reading(&jpeg, true).bytes < JOB_BYTES_MAX);
     }
@@ -291,7 +280,7 @@ mod tests {
         // The smallest node has 64 MiB for its requests.
         assert!(reading(&photo(false), true).bytes < 60 << 20);
         assert!(reading(&small, false).bytes < 1 << 20);
-        assert!(robust_embed(&small, 10, false).bytes > ROBUST_KEY_BYTES);
+        assert!(robust_embed(&small, 10).bytes > ROBUST_KEY_BYTES);
     }
 
     #[test]
@@ -306,7 +295,7 @@ mod tests {
             decoding_bytes: 120_000_000,
             ..ImageInfo::new(&shape, true)
         };
-        for cost in [robust_embed(&camera, 4096, false), reading(&camera, true)] {
+        for cost in [robust_embed(&camera, 4096), reading(&camera, true)] {
             assert!(cost.bytes + camera.file_bytes < 192 << 20, "{cost:?}");
         }
     }
@@ -317,7 +306,7 @@ mod tests {
             Shape { width: 1 << 14, height: 1 << 14, colours: 3, alpha: true, sample_bytes: 2 };
         let huge = ImageInfo { is_jpeg: true, ..ImageInfo::new(&shape, false) };
         for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
-            let estimate = embed(&huge, 64 << 20, method, 4, true, true);
+            let estimate = embed(&huge, 64 << 20, method, 4, true);
             assert!(estimate.bytes < 1 << 36, "{estimate:?}");
         }
         assert!(reading(&huge, true).bytes < 1 << 35);

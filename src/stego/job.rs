@@ -1,7 +1,6 @@
-//! An embed as one job: its method, its cost, its stego image and its report. Begin with [`Codec::plan`].
+//! An embed as one job: its method, its cost and its stego image. Begin with [`Codec::plan`].
 
 use stegcluster_imaging::decode::ImageInfo;
-use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Digest, EmbedSummary, Format, Method};
 
 use crate::cost::{self, JobCost};
@@ -13,8 +12,6 @@ use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robus
 pub struct JobOptions {
     /// True for [`embed_robust`].
     pub robust: bool,
-    /// True if the job also measures its stego image.
-    pub report: bool,
 }
 
 impl JobOptions {
@@ -43,8 +40,6 @@ pub struct EmbedOutcome {
     pub stego: StegoImage,
     /// The digest of the stego image.
     pub sha256: Digest,
-    /// Present if [`JobOptions::report`] was set.
-    pub quality: Option<StegoQuality>,
     is_robust: bool,
     secret_bytes: u64,
 }
@@ -62,7 +57,6 @@ impl EmbedOutcome {
             warnings: stego.warnings.iter().map(Into::into).collect(),
             payload_size_bytes: stego.file.len() as u64,
             sha256: self.sha256,
-            quality: self.quality.clone(),
         }
     }
 }
@@ -90,11 +84,11 @@ impl Codec {
         let method = options.method_for(params, cover)?;
         let secret_bytes = params.secret.len() as u64;
         let cost = if options.robust {
-            cost::robust_embed(cover, secret_bytes, options.report)
+            cost::robust_embed(cover, secret_bytes)
         } else {
             let encrypted = params.passphrase.is_some();
             let bits = params.bits.unwrap_or(1);
-            cost::embed(cover, secret_bytes, method, bits, encrypted, options.report)
+            cost::embed(cover, secret_bytes, method, bits, encrypted)
         };
         Ok(EmbedJob { method, options, cost })
     }
@@ -115,10 +109,7 @@ impl Codec {
                 .with_location_warnings(params.metadata)
         };
         let secret_bytes = params.secret.len() as u64;
-        // Measure the encoded file, so that the report describes exactly what the client receives.
-        let compare = || self.compare(&params.cover, &stego.file, 8 * secret_bytes);
-        let quality = job.options.report.then(compare).transpose()?;
         let sha256 = Digest::sha256(&stego.file);
-        Ok(EmbedOutcome { stego, sha256, quality, is_robust: job.options.robust, secret_bytes })
+        Ok(EmbedOutcome { stego, sha256, is_robust: job.options.robust, secret_bytes })
     }
 }

@@ -35,9 +35,9 @@
 // The full build finds unused code.
 #![cfg_attr(not(feature = "native"), allow(dead_code, unused_imports))]
 
-pub mod analysis;
 mod cache;
 mod capacity;
+mod changes;
 pub mod cost;
 mod embed;
 mod enlarge;
@@ -71,6 +71,7 @@ pub use stegcluster_types::{
     RobustCapacity,
 };
 
+pub use self::changes::{ChangeMap, changes};
 pub use self::enlarge::{
     ChosenCover, CoverFit, CoverNeeds, STEPS_PER_DOUBLING, choose_cover, default_cover, enlarge,
     fit, steps_between,
@@ -90,7 +91,6 @@ pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::metadata::{has_free_text, has_position};
-use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
 use self::capacity::EmbedPlan;
@@ -291,27 +291,6 @@ impl Codec {
         reserve: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Secret> {
         extract::from_file(image, passphrase, reserve)
-    }
-
-    /// Like [`analysis::compare`], but takes the cover's pixels from the cache if they are there.
-    ///
-    /// # Errors
-    /// If either image cannot be decoded.
-    fn compare(
-        &self,
-        cover: &CoverFile<'_>,
-        stego: &[u8],
-        payload_bits: u64,
-    ) -> Result<StegoQuality, ImageError> {
-        match self.cache.peek::<PixelCover>(cover.sha256) {
-            Some(cached) => {
-                analysis::compare_decoded(cover.bytes, &cached.image, stego, payload_bits)
-            }
-            None => {
-                let before = cover.open()?.decode_upright()?;
-                analysis::compare_decoded(cover.bytes, &before, stego, payload_bits)
-            }
-        }
     }
 
     /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor

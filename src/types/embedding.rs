@@ -5,7 +5,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::analysis::StegoQuality;
 use crate::{Digest, Warning, display_as_json};
 
 /// The embedding method.
@@ -173,7 +172,4 @@ pub struct EmbedSummary {
     pub payload_size_bytes: u64,
     /// SHA-256 of the stego image.
     pub sha256: Digest,
-    /// Present if a quality report was requested.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quality: Option<StegoQuality>,
 }

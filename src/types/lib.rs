@@ -4,7 +4,6 @@
 //! code. The doc comments of these types are also their OpenAPI descriptions.
 
 mod advice;
-pub mod analysis;
 mod digest;
 mod embedding;
 mod marking;

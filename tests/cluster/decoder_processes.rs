@@ -35,12 +35,9 @@ fn each_upload_is_probed_once_and_decoded_once() {
     // The pixels are cached now.
     expect("/api/mark", &[("file", HEIC), ("for", b"bob"), ("format", b"webp")], 200, 1);
     expect("/api/trace", &[("file", AVIF), ("original", HEIC)], 200, 4);
-    let embed: [(&str, &[u8]); 3] = [("file", b"noon"), ("cover", HEIC), ("report", b"true")];
-    // A JPEG is embedded without the cover's pixels in memory, so its report decodes them again.
-    expect("/api/embed", &embed, 200, 3);
+    expect("/api/embed", &[("file", b"noon"), ("cover", HEIC)], 200, 2);
     expect("/api/embed", &[("file", b"noon"), ("cover", AVIF)], 200, 2);
-    let [file, cover, report] = embed;
-    expect("/api/embed", &[file, cover, report, ("format", b"png")], 200, 2);
+    expect("/api/embed", &[("file", b"noon"), ("cover", HEIC), ("format", b"png")], 200, 2);
     expect("/api/extract", &[("file", HEIC)], 422, 2);
     expect("/api/capacity", &[("cover", HEIC)], 200, 2);
     expect("/api/compare", &[("file", AVIF), ("cover", HEIC)], 200, 4);

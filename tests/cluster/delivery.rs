@@ -222,13 +222,13 @@ fn ctrl_c_says_interrupted() {
     assert_eq!(output.status.code(), Some(130), "{text}");
 
     // This command has no request to cancel. Once it takes input, its handler is installed.
-    let mut analyze = command(&["analyze".into(), "-".into()]);
-    let mut analyze = analyze.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut input = analyze.stdin.take().unwrap();
+    let mut capacity = command(&["capacity".into(), "-".into()]);
+    let mut capacity = capacity.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut input = capacity.stdin.take().unwrap();
     input.write_all(&stegcluster_fixtures::images::PNG_SIGNATURE).unwrap();
     input.write_all(&[0; 1 << 20]).unwrap();
-    kill_process(Pid::from_child(&analyze), Signal::INT).unwrap();
-    let output = analyze.wait_with_output().unwrap();
+    kill_process(Pid::from_child(&capacity), Signal::INT).unwrap();
+    let output = capacity.wait_with_output().unwrap();
     assert_eq!(
         (output.status.code(), &*output.stderr),
         (Some(130), &b"stegcluster: interrupted\n"[..])

@@ -34,7 +34,7 @@ fn commands(is_wanted: fn(&clap::Command) -> bool) -> Vec<String> {
 /// Returns arguments with which `command` has something to do, after [`make_files`].
 fn arguments(command: &str) -> &'static str {
     match command {
-        "analyze" | "capacity" | "trace" => "photo.jpg",
+        "capacity" | "trace" => "photo.jpg",
         "backup create" => "--out new.jsonl --force",
         "backup restore" | "backup verify" => "old.jsonl",
         "bench" => "--clients 1 --reqs 2 --cover photo.jpg",

@@ -96,8 +96,6 @@ run() {
     *' extract '*) rm -r letter.pdf letters ;;
     # The pause depends on the machine.
     *pause_ms*) example=${example/< 250/> 0} ;;
-    # The verdict depends on the images.
-    *' analyze '*) bash -c "$example" || [ $? = 3 ]; return ;;
   esac
   bash -o pipefail -ec "$example"
 }

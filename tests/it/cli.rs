@@ -127,6 +127,7 @@ fn old_spellings_are_rejected() {
         "backup restore --secret-file",
         "version",
         "certs host",
+        "analyze",
         "members list",
         "members replace",
         "members remove --timeout-s",

@@ -175,7 +175,6 @@ fn commands_about_files_print_one_line_for_each_input() {
     for (command, input, file) in [
         ("extract --out secrets/", "stego/note.txt.png", "secrets/note.txt"),
         ("capacity", "cover.png", "cover.png"),
-        ("analyze", "cover.png", "cover.png"),
         ("backup verify", "backup.jsonl", "backup.jsonl"),
         ("certs show", "certs/ca.pem", "certs/ca.pem"),
     ] {

@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod advice;
-mod analyze;
 mod cli;
 mod cli_output;
 mod config;

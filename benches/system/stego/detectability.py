@@ -3,13 +3,8 @@
 
 Takes photos from Debian packages of wallpapers (or from your own directories), and scales them
 down at least by two, which removes traces of their JPEG compression. A local node embeds random
-secrets in them. Then the script runs three parts:
-
-  sealwatch  checks that its estimators agree with ours
-  estimates  sample pairs, RS and weighted stego image (`stegcluster analyze`) of whole
-             images, clean and with each method
-  trained    a detector that was trained for the method: SPAM or SRM features (sealwatch) of
-             crops, FLD ensemble; trained and tested on different photos
+secrets in them. Then the script trains a detector for each method: SPAM or SRM features (sealwatch)
+of grey crops, and an FLD ensemble. It trains and tests on different photos.
 
 Needs python3, apt-get for the packages, and from PyPI sealwatch, conseal and pillow.
 
@@ -28,7 +23,6 @@ import os
 import pathlib
 import platform
 import random
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -63,8 +57,6 @@ PHOTOS = [
 LONG_SIDE_MAX = 1280
 SCALE_MIN = 2
 CROP = 256
-# The longest side that stegcluster accepts.
-SIDE_MAX = 1 << 18
 SUBSPACE = 100
 LEARNERS = 51
 PASSPHRASE = "detectability"
@@ -77,14 +69,8 @@ def main():
     args.work.mkdir(parents=True, exist_ok=True)
     photos = load_photos(args)
     print_setting(args, photos)
-    if "sealwatch" in args.parts:
-        agree_with_sealwatch(args, photos)
     with open_embedder(args) as embedder:
-        for colour in args.colours:
-            if "estimates" in args.parts:
-                estimates(args, photos, colour, embedder)
-        if "trained" in args.parts:
-            trained(args, photos, embedder)
+        trained(args, photos, embedder)
 
 
 def arguments():
@@ -98,9 +84,6 @@ def arguments():
     parser.add_argument("--simulate", action="store_true",
                         help="conseal's LSB replacement, LSB matching and HILL")
     parser.add_argument("--bpp", type=float, default=0.1, help="secret bits per pixel")
-    parser.add_argument("--parts", type=comma_list, default=["sealwatch", "estimates", "trained"])
-    parser.add_argument("--colours", type=comma_list, default=["grey", "RGB"],
-                        help="colour modes for `estimates`; `trained` always uses grey")
     parser.add_argument("--features", type=comma_list, default=["spam"],
                         help="spam (686 dimensions), srmq1 (the rich model with one quantisation, "
                              "12753; takes 2 s for each crop)")
@@ -246,77 +229,6 @@ def secret_bytes(args, pixels):
     return int(args.bpp * pixels.shape[0] * pixels.shape[1] / 8)
 
 
-# The parts `sealwatch` and `estimates`.
-
-ESTIMATORS = ["sample_pairs", "rs", "ws"]
-
-
-def estimates(args, photos, colour, embedder):
-    rows = {}
-    for method in ["clean", *args.methods]:
-        images = []
-        for _, pixels in photos:
-            cover = grey(pixels) if colour == "grey" else pixels
-            images.append(cover if method == "clean" else embedder.embed(cover, method))
-        rows[method] = analyze(args, images)
-    samples = 1 if colour == "grey" else 3
-    print(f"Estimates, {colour} images (true for lsb: {args.bpp / samples:.3f}): "
-          "mean ± standard deviation over the photos (lowest to highest)")
-    print("| method | sample pairs | RS | WS | WS from the top | found |")
-    print("|---|---|---|---|---|---|")
-    for method, results in rows.items():
-        cells = []
-        for name in [*ESTIMATORS, "ws_from_top"]:
-            values = [item[name] if name == "ws_from_top" else item[name]["rate"] for item in results]
-            cells.append(spread(values))
-        detected = sum(item["verdict"] == "found" for item in results)
-        print(f"| {method} | {' | '.join(cells)} | {detected} of {len(results)} |")
-    print(flush=True)
-    save_results(args, f"estimates {colour}", rows)
-
-
-def analyze(args, images):
-    """Returns the result of `stegcluster analyze` for each image."""
-    with tempfile.TemporaryDirectory() as directory:
-        files = []
-        for at, pixels in enumerate(images):
-            files.append(os.path.join(directory, f"{at}.png"))
-            pathlib.Path(files[-1]).write_bytes(png(pixels))
-        process = subprocess.run([args.binary, "analyze", "--json", *files], text=True,
-                              stdout=subprocess.PIPE)
-    if process.returncode not in (0, 3):
-        sys.exit("stegcluster analyze failed")
-    return [json.loads(line)["estimates"] for line in process.stdout.splitlines()]
-
-
-def agree_with_sealwatch(args, photos):
-    """Compares our estimators with those of sealwatch.
-
-    sealwatch has no RS. Its sample pairs use only rows, so the top of each photo becomes one long row.
-    Its WS has other weights, and lacks our correction. Only our estimators ignore the darkest
-    and lightest values, so the photos contain none."""
-    import sealwatch
-    planes = []
-    for at, (_, pixels) in enumerate(photos):
-        plane = np.clip(grey(pixels), 2, 253)
-        chosen = np.random.default_rng(at).random(plane.shape) < 0.1
-        planes.append(plane ^ chosen.astype(np.uint8))
-    rows = [plane.reshape(1, -1)[:, :SIDE_MAX] for plane in planes]
-    pairs = [abs(ours["sample_pairs"]["rate"] - sealwatch.spa.attack(row))
-             for ours, row in zip(analyze(args, rows), rows, strict=True)]
-    ours = [results["ws"]["rate"] for results in analyze(args, planes)]
-    theirs = [2 * sealwatch.ws.attack(plane) for plane in planes]
-    print("At a rate of 0.2, sealwatch's sample pairs and ours differ by at most "
-          f"{max(pairs):.6f}. WS: sealwatch {spread(theirs)}, ours {spread(ours)}\n", flush=True)
-
-
-def spread(values):
-    return (f"{statistics.mean(values):+.4f} ± {statistics.stdev(values):.4f} "
-            f"({min(values):+.4f} to {max(values):+.4f})")
-
-
-# The part `trained`.
-
 def trained(args, photos, embedder):
     covers, owners = [], []
     for name, pixels in photos:
@@ -330,7 +242,6 @@ def trained(args, photos, embedder):
           "photo: error (mean of false alarms and misses), standard deviation over the folds")
     print("| detector | " + " | ".join(args.methods) + " |")
     print("|---|" + "---|" * len(args.methods))
-    threshold(args, images, owners)
     for features in args.features:
         with concurrent.futures.ProcessPoolExecutor(args.processes) as pool:
             vectors = {method: np.stack(list(pool.map(
@@ -359,20 +270,6 @@ def extract(features, pixels):
         else:
             results = sealwatch.srmq1.extract(pixels)
     return np.nan_to_num(np.concatenate([np.ravel(part) for part in results.values()]))
-
-
-def rate_of(item, estimator):
-    return item[estimator] if estimator == "ws_from_top" else item[estimator]["rate"]
-
-
-def threshold(args, images, owners):
-    """Tests detectors that compare an estimate with a threshold. Only the threshold is trained."""
-    results = {method: analyze(args, crops_of) for method, crops_of in images.items()}
-    for name in [*ESTIMATORS, "ws_from_top"]:
-        column = {method: np.array([[rate_of(item, name)] for item in entries]) for method, entries in results.items()}
-        cells = {method: cross_validate(args, column["clean"], column[method], owners, stump)
-                 for method in args.methods}
-        line(args, f"{name}, best threshold", cells)
 
 
 def cross_validate(args, clean, stego, owners, train):
@@ -405,13 +302,6 @@ def ensemble(clean, stego):
         pick(clean), pick(stego), seed=1, d_sub=SUBSPACE, L=LEARNERS, verbose=0)
     classifier, _ = trainer.train()
     return lambda features: classifier.predict(pick(features)) > 0
-
-
-def stump(clean, stego):
-    candidates = np.unique(np.concatenate([clean, stego]))
-    errors = [np.mean(clean >= cut) + np.mean(stego < cut) for cut in candidates]
-    best = candidates[int(np.argmin(errors))]
-    return lambda features: features[:, 0] >= best
 
 
 def line(args, name, cells):

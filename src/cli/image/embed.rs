@@ -158,7 +158,7 @@ fn embed(
         metadata: args.metadata.into(),
         is_common: chosen.is_common,
     };
-    let options = JobOptions { robust: args.robust, ..JobOptions::default() };
+    let options = JobOptions { robust: args.robust };
     let info = params.cover.open().map_err(StegoError::Image)?.info();
     let job = Codec::plan(&params, options, &info)?;
     Ok(Codec::new(CoverCache::new(0)).run(job, &params)?)

@@ -1,7 +1,6 @@
 //! The commands that work on images. Each has its own module. `batch` runs a command on many files, and
 //! `passphrase` gets a passphrase.
 
-pub mod analyze;
 mod batch;
 pub mod capacity;
 pub mod embed;

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "certs",
         ],
     ),
-    ("Image", &["embed", "extract", "reader", "capacity", "analyze", "mark", "trace"]),
+    ("Image", &["embed", "extract", "reader", "capacity", "mark", "trace"]),
     ("Ledger", &["records", "keys", "backup"]),
 ];
 

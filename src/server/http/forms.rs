@@ -58,10 +58,6 @@ pub struct EmbedForm {
     /// robust secret in a JPEG; otherwise `none`. A retry must send the same value.
     #[schema(nullable = false)]
     metadata: Option<Metadata>,
-    /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
-    /// response. This takes about as long as decoding and encoding both images.
-    #[schema(default = false)]
-    report: Option<bool>,
     /// Makes a secret of up to 4,096 bytes survive scaling and recompression, as by a messenger, but
     /// not cropping. Steganalysis can detect it. Needs a passphrase, and gives a JPEG.
     #[schema(default = false)]

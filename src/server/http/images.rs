@@ -183,16 +183,11 @@ pub async fn embed(
         bits: fields.parsed("bits")?,
         metadata: fields.parsed::<Metadata>("metadata")?.into(),
         needs_record: min_durability == Durability::Quorum,
-        report: fields.flag("report")?.unwrap_or(false),
         robust,
         by,
         test_run,
         as_json,
     };
-    if !as_json && request.report {
-        let cause = "a report requires JSON: omit `report`, or accept application/json";
-        return Err(HttpError::BadRequest(cause.into()));
-    }
     let embedded = service.embed(request, permit).await?;
     if !as_json {
         return Ok(vary(image_response(&service, embedded)));

@@ -946,26 +946,6 @@ async fn a_jpeg_cover_gives_a_jpeg() {
 }
 
 #[tokio::test]
-async fn json_contains_a_report_if_requested() {
-    let fixture = Fixture::new();
-    let fields: &[Field<'_>] = &[("file", b"hidden"), ("method", b"lsb"), ("report", b"true")];
-    let quality = fixture.form("/api/v1/embed", &[], fields).await.json()["quality"].take();
-    assert!(quality["changed_samples"].as_u64().unwrap() > 0, "{quality}");
-    assert!(quality["psnr_db"].as_f64().unwrap() > 60.0, "{quality}");
-    assert!(quality["advice"][0].as_str().unwrap().contains("comparing the two"), "{quality}");
-    for image in ["before", "after"] {
-        for name in ["sample_pairs", "rs", "ws"] {
-            assert!(quality[image][name]["rate"].is_f64(), "{image} {name}: {quality}");
-        }
-    }
-    let without = fixture.form("/api/v1/embed", &[], &fields[..2]).await.json();
-    assert_eq!(without.get("quality"), None);
-    let as_png = fixture.form("/api/v1/embed", &[("accept", "image/png")], fields).await.problem();
-    assert_eq!(as_png.0, 400, "{}", as_png.2);
-    assert!(as_png.2.contains("a report requires JSON"), "{}", as_png.2);
-}
-
-#[tokio::test]
 async fn the_ledger_is_read_in_pages_and_by_id() {
     let fixture = Fixture::new();
     for id in ["a", "b:1", "c"] {

@@ -47,8 +47,6 @@ pub struct EmbedRequest {
     pub needs_record: bool,
     /// Which of the cover's metadata the stego image keeps.
     pub metadata: MetadataPolicy,
-    /// Whether to compute a quality report.
-    pub report: bool,
     /// Makes a small secret survive scaling and recompression.
     pub robust: bool,
     /// True if the response is JSON, which needs extra memory for base64.
@@ -267,8 +265,8 @@ impl Service {
         seed: Seed,
         permit: &mut Permit,
     ) -> Result<EmbedOutput> {
-        let EmbedRequest { robust, report, as_json, .. } = input.request;
-        let options = JobOptions { robust, report };
+        let EmbedRequest { robust, as_json, .. } = input.request;
+        let options = JobOptions { robust };
         let params = input.params(None, &seed);
         let mut probed = None;
         let info = match self.inner.codec.cached_cover(&params, options) {

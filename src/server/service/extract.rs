@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stegcluster_stego::analysis::{self, ChangeMap};
-use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError, cost};
+use stegcluster_stego::{ChangeMap, ExtractWarning, Passphrase, Secret, StegoError, changes, cost};
 
 use super::response_memory::response_bytes;
 use super::{Permit, Result, Service};
@@ -82,7 +81,7 @@ impl Service {
         };
         let cover = self.probe(cover, &mut permit).await?;
         let cost = cost::compare(cover.info(), image.info());
-        let compare = move |memory| Ok((analysis::changes(cover.open()?, image.open()?)?, memory));
+        let compare = move |memory| Ok((changes(cover.open()?, image.open()?)?, memory));
         self.run_job(cost, permit.timeout(), compare).await?
     }
 }

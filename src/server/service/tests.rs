@@ -37,7 +37,6 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         bits: Some(1),
         needs_record: false,
         metadata: MetadataPolicy::Drop,
-        report: false,
         robust: false,
         as_json: false,
         by: None,
@@ -130,25 +129,6 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     let extracted =
         service.extract(first.outcome.stego.file, passphrase(), admit(service).await).await;
     assert_eq!(extracted.unwrap().secret, "attack at dawn");
-}
-
-#[tokio::test]
-async fn report_is_returned_only_on_request() {
-    let fixture = TestService::new();
-    let service = &fixture.service;
-    let embed = async |report| {
-        let request = EmbedRequest { report, ..request(None, b"attack at dawn") };
-        service.embed(request, admit(service).await).await
-    };
-    assert_eq!(embed(false).await.unwrap().outcome.quality, None);
-    let embedded = embed(true).await.unwrap();
-    let quality = embedded.outcome.quality.unwrap();
-    // 16 bytes of header, 14 of secret and 16 of padding are 368 bits. About half of the samples
-    // already have the right bit.
-    assert!((120..250).contains(&quality.changed_samples), "{quality:?}");
-    assert!(quality.psnr_db.unwrap() > 78.0, "{quality:?}");
-    let pixels = embedded.outcome.stego.cover_info.width * embedded.outcome.stego.cover_info.height;
-    assert_eq!(quality.bits_per_pixel, 14.0 * 8.0 / f64::from(pixels));
 }
 
 #[tokio::test]

@@ -218,8 +218,9 @@ fn lost_transparency_and_depth_are_reported() {
         let stego = embed(&params(&cover, b"secret"));
         assert_eq!(losses(&stego), Vec::from_iter(loss));
         assert_eq!(luma(&stego.file) == luma(&opaque), is_same);
-        let report = codec().compare(&CoverFile::new(&cover), &stego.file, 48).unwrap();
-        assert!(report.psnr_db.unwrap() > 30.0, "{report:?}");
+        let [before, after] = [&cover, &stego.file].map(|file| ImageFile::open(file).unwrap());
+        let psnr_db = crate::changes(before, after).unwrap().unwrap().psnr_db.unwrap();
+        assert!(psnr_db > 30.0, "{psnr_db}");
     }
 }
 

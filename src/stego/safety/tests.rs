@@ -1,4 +1,4 @@
-//! Tests the verdicts of `capacity`, `embed` and `analyze` on each kind of cover.
+//! Tests the verdicts of `capacity` and `embed` on each kind of cover.
 
 use image::codecs::jpeg::JpegEncoder;
 use image::codecs::png::PngEncoder;
@@ -9,7 +9,6 @@ use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::jpeg::Jpeg;
 
 use super::*;
-use crate::analysis::{self, NEGATIVE_RESULT_CAVEAT, Verdict};
 use crate::{Codec, CoverCache, CoverFile, EmbedParams, EmbedWarning, MetadataPolicy};
 use crate::{OutputFormat, Passphrase, StegoImage, safe_capacity};
 
@@ -226,11 +225,10 @@ fn grey_photo_stays_grey_while_the_secret_fits() {
         |stego: &StegoImage| ImageFile::open(&stego.file).unwrap().upright_shape().colours;
     let stego = embed(&cover, 100);
     assert_eq!(colours(&stego), 1);
-    let quality = analysis::compare(&cover, &stego.file, 800).unwrap();
-    assert!((100..800).contains(&quality.changed_samples), "{quality:?}");
     let files = [&cover[..], &stego.file].map(|file| ImageFile::open(file).unwrap());
     let [before, after] = files;
-    assert_eq!(analysis::changes(before, after).unwrap().unwrap().samples, quality.changed_samples);
+    let changed_samples = crate::changes(before, after).unwrap().unwrap().samples;
+    assert!((100..800).contains(&changed_samples), "{changed_samples}");
 
     let full = embed(&cover, default_row(&cover).capacity_bytes);
     assert_eq!(colours(&full), 3);
@@ -296,21 +294,6 @@ fn overwriting_a_secret_gets_a_warning() {
             assert!(!risks(&first).contains(&Risk::OverwrittenSecret));
             let second = codec().embed(&params(&first.file, b"new", new)).unwrap();
             assert!(risks(&second).contains(&Risk::OverwrittenSecret), "{}", first.method);
-        }
-    }
-}
-
-#[test]
-fn analysis_finds_exactly_the_secrets_without_a_passphrase() {
-    for passphrase in [None, Some(&passphrase())] {
-        for stego in stego_images(passphrase) {
-            let estimates = analysis::analyze(&stego.file).unwrap().estimates;
-            let is_open = passphrase.is_none();
-            assert_eq!(estimates.extractable, is_open, "{}", stego.method);
-            assert_eq!(estimates.verdict == Verdict::Found, is_open, "{}", stego.method);
-            let report = analysis::compare(&stego.file, &stego.file, 8).unwrap();
-            assert_eq!(report.after.extractable, is_open);
-            assert_eq!(report.advice.iter().any(|line| line == NEGATIVE_RESULT_CAVEAT), !is_open);
         }
     }
 }

@@ -52,10 +52,9 @@ def mark_and_trace(client, photo):
 def options_and_errors(client, cover):
     body = models.CapacityBody(cover=file(cover), encrypted=True)
     assert expect(models.CapacityResponse, capacity.sync(client=client, body=body)).encrypted
-    body = models.EmbedBody(file=file(SECRET), cover=file(cover), passphrase="open", report=True)
+    body = models.EmbedBody(file=file(SECRET), cover=file(cover), passphrase="open")
     body.metadata = models.Metadata.NO_LOCATION
     embedded = expect(models.EmbedResponse, embed.sync(client=client, body=body))
-    assert embedded.quality.changed_samples > 0, embedded.quality
     stego = base64.b64decode(embedded.stego_image_b64)
     problem = extract.sync(client=client, body=models.ExtractBody(file=file(stego), passphrase="wrong"))
     assert expect(models.Problem, problem).code == models.Code.NO_PAYLOAD, problem

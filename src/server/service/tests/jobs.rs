@@ -14,7 +14,7 @@ use stegcluster_imaging::decode::{CoverFile, ImageFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_imaging::preview::Preview;
 use stegcluster_imaging::synthetic;
-use stegcluster_stego::{Codec, CoverCache, EmbedParams, JobOptions, analysis};
+use stegcluster_stego::{Codec, CoverCache, EmbedParams, JobOptions};
 use stegcluster_types::OutputFormat;
 use stegcluster_watermark::{
     CoarseFeatures, CopyOptions, Digest, Embedder, HostImage, Key, MemoryIndex, Original, Query,
@@ -108,7 +108,7 @@ fn robust_capacity() {
 }
 
 fn compare() {
-    analysis::changes(photo(), photo()).unwrap();
+    stegcluster_stego::changes(photo(), photo()).unwrap();
 }
 
 fn enlarge() {

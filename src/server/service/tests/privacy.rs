@@ -43,7 +43,6 @@ fn request(method: Method) -> EmbedRequest {
         bits: None,
         needs_record: false,
         metadata: MetadataPolicy::Auto,
-        report: false,
         robust: false,
         as_json: false,
         by: None,

@@ -79,8 +79,13 @@ fn a_kilobyte_survives_two_messengers() {
     for received in [image, first, second] {
         assert_eq!(read(&received).as_ref(), Ok(&secret));
     }
-    let quality = crate::analysis::compare(PHOTO, &stego.file, 0).unwrap();
-    assert!(quality.psnr_db.unwrap() > 38.0, "{quality:?}");
+    let psnr_db = psnr_db(PHOTO, &stego.file);
+    assert!(psnr_db > 38.0, "{psnr_db}");
+}
+
+fn psnr_db(cover: &[u8], stego: &[u8]) -> f64 {
+    let changes = crate::changes(ImageFile::open(cover).unwrap(), ImageFile::open(stego).unwrap());
+    changes.unwrap().unwrap().psnr_db.unwrap()
 }
 
 #[test]
@@ -158,8 +163,7 @@ fn a_cover_in_adobe_rgb_becomes_srgb() {
     let stego = embed_with_key(&request, MasterKey::well_known).unwrap();
     assert!(stego.warnings.contains(&EmbedWarning::Loss(Loss::WideGamut)));
     assert!(space(&stego.file).is_none());
-    let psnr_db = |cover: &[u8]| crate::analysis::compare(cover, &stego.file, 0).unwrap().psnr_db;
-    assert!(psnr_db(&png::encode(&expected)) > psnr_db(&cover));
+    assert!(psnr_db(&png::encode(&expected), &stego.file) > psnr_db(&cover, &stego.file));
     assert_eq!(read(&decode(&stego.file)).unwrap(), b"noon");
 }
 

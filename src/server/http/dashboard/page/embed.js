@@ -202,8 +202,6 @@ async function send(submit) {
   if (isRobust()) data.set("robust", "true");
   else if (method) data.set("method", method);
   if (form.elements.metadata.value) data.set("metadata", form.elements.metadata.value);
-  // The estimators of the report cannot detect a robust secret, although others can.
-  if (form.elements.report.checked && !isRobust()) data.set("report", "true");
   delete message.dataset.about;
   showBusy(message, "Embedding the file…");
   const started = performance.now();
@@ -222,7 +220,7 @@ async function send(submit) {
 
 async function show(body, original, elapsed_ms) {
   const stego = fromBase64(body.stego_image_b64, `image/${body.format}`);
-  const { quality, cover_info } = body;
+  const { cover_info } = body;
   const grown = !original && capacities[capacityKey()]?.width !== cover_info.width;
   const own = original ?? (grown ? null : await request("/api/cover").then((response) => response.blob()).catch(() => null));
   showBlob(byId("shown-after"), stego);
@@ -249,7 +247,6 @@ async function show(body, original, elapsed_ms) {
     ["Image", `${cover_info.width} × ${cover_info.height}, ${bytes(body.payload_size_bytes)}`],
     ["Changed", changed === undefined ? null : `${number(changed)} of ${number(total)} samples (${((100 * changed) / total).toPrecision(2)} %)`],
     ["PSNR", psnr ? `${psnr.toFixed(1)} dB` : null],
-    ["Steganalysis", quality ? verdict(quality) : null],
     ["SHA-256", code(body.sha256, 16)],
   ]);
   result.querySelector("h2").focus();
@@ -259,20 +256,6 @@ async function show(body, original, elapsed_ms) {
 function resultName(coverName, format) {
   const [fitting, extension] = format === "jpeg" ? [/\.jpe?g$/i, "jpg"] : [/\.png$/i, "png"];
   return fitting.test(coverName) ? coverName : `${coverName.replace(/\.[^.]*$/, "")}.${extension}`;
-}
-
-const VERDICTS = {
-  nothing: "nothing detected, but a trained detector may do better",
-  doubtful: "inconclusive",
-  found: "payload detected",
-  unreadable: "too little texture to analyse",
-  unknown: "no verdict: these tests do not apply to a JPEG",
-};
-
-function verdict({ before, after }) {
-  if (after.extractable) return "anybody can extract the secret";
-  const text = VERDICTS[after.verdict] ?? after.verdict;
-  return before.verdict === after.verdict ? text : `${text}; in the cover: ${VERDICTS[before.verdict] ?? before.verdict}`;
 }
 
 /** Compares the images on the node, because browsers decode JPEG files slightly differently. */

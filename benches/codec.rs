@@ -129,8 +129,6 @@ fn methods(c: &mut Criterion) {
     let mut group = c.benchmark_group("1080p, encrypted");
     for (method, bytes) in [
         (Method::Lsb, SECRET_BYTES),
-        (Method::Spread, SECRET_BYTES),
-        (Method::Spread, 25_920),
         (Method::Adaptive, 1_000),
         (Method::Adaptive, 25_920),
         (Method::Adaptive, 100_000),

@@ -33,12 +33,12 @@ impl EmbedPlan {
         let bits = BitsPerSample::new(bits.unwrap_or(1))?;
         match method {
             Method::Lsb => {}
-            Method::Spread | Method::Adaptive | Method::Jpeg if bits == BitsPerSample::ONE => {}
-            Method::Spread | Method::Adaptive | Method::Jpeg => {
+            Method::Adaptive | Method::Jpeg if bits == BitsPerSample::ONE => {}
+            Method::Adaptive | Method::Jpeg => {
                 return Err(StegoError::OneBitOnly { method, bits: bits.get() });
             }
-            // These are not steganographic methods.
-            Method::Mark | Method::None | Method::Erasure => {
+            // `spread` is only read, and the others are not steganographic methods.
+            Method::Spread | Method::Mark | Method::None | Method::Erasure => {
                 return Err(StegoError::UnsupportedMethod);
             }
         }
@@ -48,9 +48,7 @@ impl EmbedPlan {
     /// Returns all spatial-domain plans, least detectable first.
     fn all(encrypted: bool) -> impl Iterator<Item = Self> {
         let plan = move |method, bits| Self { method, bits, encrypted };
-        [Method::Adaptive, Method::Spread]
-            .into_iter()
-            .map(move |method| plan(method, BitsPerSample::ONE))
+        std::iter::once(plan(Method::Adaptive, BitsPerSample::ONE))
             .chain(BitsPerSample::ALL.into_iter().map(move |bits| plan(Method::Lsb, bits)))
     }
 
@@ -223,16 +221,18 @@ mod tests {
     fn the_default_is_adaptive_with_a_passphrase_and_lsb_without() {
         assert_eq!(EmbedPlan::new(None, None, true).unwrap(), plan(Method::Adaptive, 1, true));
         assert_eq!(EmbedPlan::new(None, None, false).unwrap(), plan(Method::Lsb, 1, false));
-        let result = EmbedPlan::new(Some(Method::Spread), Some(2), true);
-        assert_eq!(result, Err(StegoError::OneBitOnly { method: Method::Spread, bits: 2 }));
+        let result = EmbedPlan::new(Some(Method::Adaptive), Some(2), true);
+        assert_eq!(result, Err(StegoError::OneBitOnly { method: Method::Adaptive, bits: 2 }));
         assert_eq!(
             EmbedPlan::new(None, Some(0), true),
             Err(StegoError::UnsupportedBits { bits: 0 })
         );
-        assert_eq!(
-            EmbedPlan::new(Some(Method::None), None, true),
-            Err(StegoError::UnsupportedMethod)
-        );
+        for method in [Method::Spread, Method::None] {
+            assert_eq!(
+                EmbedPlan::new(Some(method), None, true),
+                Err(StegoError::UnsupportedMethod)
+            );
+        }
     }
 
     #[test]
@@ -245,14 +245,13 @@ mod tests {
             actual,
             [
                 (Method::Adaptive, 1, (usable / 32 - 32 * 12) / 2 * 4 - 16),
-                (Method::Spread, 1, (usable - 384) / 8 - 16),
                 (Method::Lsb, 1, (usable - 384) / 8 - 16),
                 (Method::Lsb, 2, (usable - 384) * 2 / 8 - 16),
                 (Method::Lsb, 3, (usable - 384) * 3 / 8 - 16),
                 (Method::Lsb, 4, (usable - 384) * 4 / 8 - 16),
             ]
         );
-        let plain = capacities(&shape(1920, 1080), false).nth(2).unwrap();
+        let plain = capacities(&shape(1920, 1080), false).nth(1).unwrap();
         assert_eq!(plain.capacity_bytes, (1920 * 1080 * 3 - 128) / 8);
     }
 
@@ -282,7 +281,7 @@ mod tests {
     #[test]
     fn secret_too_large_for_any_cover_gets_no_suggestion() {
         let cover = shape(10, 10);
-        let plan = plan(Method::Spread, 1, true);
+        let plan = plan(Method::Lsb, 1, true);
         let secret = COVER_PIXELS_MAX as usize;
         let result = Capacity::new(&cover, &plan).check(secret, &cover, &plan);
         let Err(StegoError::CoverTooSmall { fits, larger, .. }) = result else {

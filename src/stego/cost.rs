@@ -2,7 +2,7 @@
 //! that it counts. [`Codec::plan`](crate::Codec::plan) chooses the estimate for an embed.
 //!
 //! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
-//! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A cover of pure noise adds 5 to 6.
+//! - Embed into a PNG: 9 (`lsb`), 20 (`adaptive`). A cover of pure noise adds 5 to 6.
 //! - Embed into a JPEG at full capacity (12 megapixels): 11.5 from a JPEG, 14 from a PNG.
 //! - Extract: 3.5 (PNG), 6.5 (JPEG).
 //!
@@ -56,7 +56,6 @@ pub(crate) fn embed(
     // Embedding buffers are not counted, because they are freed before PNG encoding starts. The
     // exception is the cost map of `adaptive`.
     let (embedding, embedding_work) = match method {
-        Method::Spread => (raster + encoding, 32),
         Method::Adaptive => (raster + encoding + 2 * cover.carriers, 112),
         _ if is_at_top => (encoding, if cover.pixels_cached { 1 } else { 12 }),
         _ => (raster + encoding, 12),
@@ -305,7 +304,7 @@ mod tests {
         let shape =
             Shape { width: 1 << 14, height: 1 << 14, colours: 3, alpha: true, sample_bytes: 2 };
         let huge = ImageInfo { is_jpeg: true, ..ImageInfo::new(&shape, false) };
-        for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
+        for method in [Method::Lsb, Method::Adaptive, Method::Jpeg] {
             let estimate = embed(&huge, 64 << 20, method, 4, true);
             assert!(estimate.bytes < 1 << 36, "{estimate:?}");
         }

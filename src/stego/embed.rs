@@ -108,12 +108,11 @@ pub(crate) fn sequential_head(rows: &[u8], region: &CarrierRegion) -> [u8; HEAD_
 
 /// Corrupts the header of any existing payload that `master` decrypts, if extraction would
 /// otherwise return that payload instead of the new one.
-fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey, method: Method) {
+fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey) {
     if envelope::is_head(master, &sequential_head(rows, region), Method::Lsb) {
         (0..INVALIDATED_BITS).for_each(|carrier| region.flip(rows, carrier, true));
     }
-    if method == Method::Adaptive
-        && let Some((head, positions)) = spread::read_head(rows, region, master)
+    if let Some((head, positions)) = spread::read_head(rows, region, master)
         && envelope::is_head(master, &head, Method::Spread)
     {
         let carriers = positions.carriers().take(INVALIDATED_BITS as usize);
@@ -178,24 +177,22 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     effort: adaptive::SearchEffort,
 ) -> Vec<u8> {
     let region = keyed_region(&cover.shape);
-    let nonce = ciphertext.nonce();
     let Ciphertext { head, body } = ciphertext;
     match plan.method {
-        Method::Spread => {
-            let mut rows = cover.raster.to_vec();
-            invalidate_heads(&mut rows, &region, master, plan.method);
-            spread::write(&mut rows, &region, master, &nonce, head, body);
-            rows
-        }
         Method::Adaptive => {
             let costs = costs();
             let costs = &costs.as_ref()[region.first..];
             let mut rows = cover.raster.to_vec();
-            invalidate_heads(&mut rows, &region, master, plan.method);
+            invalidate_heads(&mut rows, &region, master);
             adaptive::write(&mut rows, &region, costs, master, ciphertext, effort);
             rows
         }
-        Method::Lsb | Method::Jpeg | Method::Mark | Method::None | Method::Erasure => {
+        Method::Lsb
+        | Method::Spread
+        | Method::Jpeg
+        | Method::Mark
+        | Method::None
+        | Method::Erasure => {
             let start = region.first + HEAD_BYTES * 8;
             let mut rows = first_rows(cover, start + plan.bits.carriers(body.len()));
             region.layout.write(&mut rows, region.first, BitsPerSample::ONE, head);
@@ -207,26 +204,26 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_imaging::decode::ImageFile;
+
     use super::*;
     use crate::payload::compress;
 
     /// One flipped bit is not enough, because the new payload could flip it back.
     #[test]
     fn invalidation_flips_many_bits_of_old_heads() {
-        let shape = Shape { width: 64, height: 64, colours: 3, alpha: false, sample_bytes: 1 };
-        let cover = Image { shape, raster: vec![100; 64 * 64 * 3] };
-        let (master, region) = (MasterKey::well_known(), keyed_region(&shape));
-        for method in [Method::Lsb, Method::Spread] {
-            let plan = EmbedPlan { method, bits: BitsPerSample::ONE, encrypted: true };
-            let packed = compress::pack(b"old", None, 1000);
-            let descriptor = envelope::PayloadDescriptor::new(&packed, method, BitsPerSample::ONE);
-            let ciphertext = envelope::seal(&master, b"", &descriptor, &packed.bytes);
-            let costs = || adaptive::costs(&cover);
-            let effort = adaptive::SearchEffort::Thorough;
-            let old = write_ciphertext(&cover, costs, &plan, &master, &ciphertext, effort);
-            let mut rows = [&old, &cover.raster[old.len()..]].concat();
-            let before = rows.clone();
-            invalidate_heads(&mut rows, &region, &master, Method::Adaptive);
+        let file = include_bytes!("../../docs/vectors/spread-open.png");
+        let spread = ImageFile::open(file).unwrap().decode().unwrap();
+        let master = MasterKey::well_known();
+        let region = keyed_region(&spread.shape);
+        let packed = compress::pack(b"old", None, 1000);
+        let descriptor = envelope::PayloadDescriptor::new(&packed, Method::Lsb, BitsPerSample::ONE);
+        let head = envelope::seal(&master, b"", &descriptor, &packed.bytes).head;
+        let mut lsb = vec![100; spread.raster.len()];
+        region.layout.write(&mut lsb, region.first, BitsPerSample::ONE, &head);
+        for (method, before) in [(Method::Lsb, lsb), (Method::Spread, spread.raster)] {
+            let mut rows = before.clone();
+            invalidate_heads(&mut rows, &region, &master);
             let flipped = rows.iter().zip(&before).filter(|(new, old)| new != old).count();
             assert!(flipped > 32, "{method}: {flipped}");
         }

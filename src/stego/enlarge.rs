@@ -249,9 +249,9 @@ mod tests {
         }
         let small = fit(cover, &plain(1000)).unwrap();
         assert_eq!(small, CoverFit { steps: 0, method: Some(Method::Lsb), bits: Some(1) });
-        let needs = CoverNeeds { method: Some(Method::Spread), encrypted: true, ..plain(90_000) };
+        let needs = CoverNeeds { method: Some(Method::Adaptive), encrypted: true, ..plain(90_000) };
         let explicit = fit(cover, &needs).unwrap();
-        assert_eq!((explicit.method, explicit.bits), (Some(Method::Spread), Some(1)));
+        assert_eq!((explicit.method, explicit.bits), (Some(Method::Adaptive), Some(1)));
     }
 
     #[test]

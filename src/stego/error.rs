@@ -124,7 +124,7 @@ pub enum StegoError {
     /// The caller's memory budget cannot hold the decompressed secret.
     #[error("this node has no memory left for the secret in this image; try again shortly")]
     OutOfMemory,
-    /// The method is `mark`, `none` or `erasure`.
+    /// The method is `spread`, `mark`, `none` or `erasure`.
     #[error("this is not an embedding method; choose lsb, adaptive or jpeg")]
     UnsupportedMethod,
     /// Only `lsb` supports more than one bit per sample.
@@ -190,7 +190,7 @@ mod tests {
             StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger }
                 .to_string()
         };
-        let message = |fits: &[MethodCapacity], larger| message_for(Method::Spread, fits, larger);
+        let message = |fits: &[MethodCapacity], larger| message_for(Method::Adaptive, fits, larger);
         let prefix = "the cover holds 50 bytes, the secret needs 70, 20 more; ";
         let (method, capacity_bytes, safe_bytes) = (Method::Lsb, 99, None);
         let lsb =

@@ -11,7 +11,7 @@ use stegcluster_types::Method;
 use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::StegoError;
 use crate::method::lsb::{BitsPerSample, PixelLayout};
-use crate::method::{adaptive, robust};
+use crate::method::{adaptive, robust, spread};
 use crate::payload::compress::PackFlags;
 use crate::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
 use crate::payload::header::PlainHeader;
@@ -56,6 +56,18 @@ pub fn payload(input: &[u8]) {
         let mut cover = cover;
         let fitting = &bytes[..bytes.len().min(carriers / 8)];
         PixelLayout::new(&shape).write(&mut cover.raster, 0, BitsPerSample::ONE, fitting);
+        cover
+    } else if method == Method::Spread {
+        // Only the head is forged, because nothing writes this method.
+        let master = MasterKey::well_known();
+        let region = embed::keyed_region(&shape);
+        let Some((_, sites)) = spread::read_head(&cover.raster, &region, &master) else { return };
+        let descriptor = PayloadDescriptor { flags, method, bits, body_bytes: claimed_bytes };
+        let head = envelope::seal(&master, b"seed", &descriptor, plain).head;
+        let mut cover = cover;
+        for (index, carrier) in sites.carriers().enumerate() {
+            region.set(&mut cover.raster, carrier, head[index / 8] >> (7 - index % 8) & 1, true);
+        }
         cover
     } else {
         let plan = EmbedPlan { method, bits, encrypted: true };

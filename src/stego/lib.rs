@@ -110,7 +110,7 @@ pub struct EmbedParams<'a> {
     pub secret: &'a [u8],
     /// A file name to embed with the secret. It is cleaned like [`Secret::name`].
     pub name: Option<&'a str>,
-    /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
+    /// If given, the secret is encrypted and authenticated. With `adaptive` the
     /// passphrase also decides where in the image the payload is.
     pub passphrase: Option<&'a Passphrase>,
     /// `None` means `jpeg` for JPEG output (see [`defaults_to_jpeg`]). For a PNG it means `adaptive`

@@ -137,14 +137,8 @@ fn exactly_the_capacity_fits_and_one_byte_more_does_not() {
 }
 
 /// All combinations of method and bits.
-const METHODS: [(Method, u8); 6] = [
-    (Method::Adaptive, 1),
-    (Method::Spread, 1),
-    (Method::Lsb, 1),
-    (Method::Lsb, 2),
-    (Method::Lsb, 3),
-    (Method::Lsb, 4),
-];
+const METHODS: [(Method, u8); 5] =
+    [(Method::Adaptive, 1), (Method::Lsb, 1), (Method::Lsb, 2), (Method::Lsb, 3), (Method::Lsb, 4)];
 
 #[test]
 fn exactly_the_capacity_fits_by_every_method() {
@@ -191,7 +185,7 @@ fn suggested_methods_and_sizes_hold_the_secret() {
         ..params(&cover, &secret, 1)
     };
     let Err(StegoError::CoverTooSmall { fits, larger, .. }) = embed(&request) else { panic!() };
-    assert_eq!(fits.len(), 5);
+    assert_eq!(fits.len(), 4);
     for fit in fits {
         let (method, bits) = (Some(fit.method), Some(fit.bits));
         let stego = embed(&EmbedParams { method, bits, ..request }).unwrap();
@@ -210,7 +204,7 @@ fn single_pixel_cover_reports_its_shortfall() {
     assert_eq!(capacity(&cover, 4, false).unwrap().capacity_bytes, 0);
     assert_eq!(shortfall(embed(&params(&cover, b"", 1))), (16, 0));
     let passphrase = phrase("p");
-    for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
+    for method in [Method::Lsb, Method::Adaptive] {
         let (method, passphrase) = (Some(method), Some(&passphrase));
         let request = EmbedParams { method, passphrase, ..params(&cover, b"", 1) };
         assert_eq!(shortfall(embed(&request)), (64, 0));
@@ -372,7 +366,7 @@ fn pixels_that_define_the_salt_do_not_change() {
 #[test]
 fn common_cover_gets_a_new_salt_per_seed() {
     let (cover, passphrase) = (super::default_cover(), phrase("open"));
-    for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
+    for method in [Method::Lsb, Method::Adaptive] {
         let salt = |seed| {
             let common = EmbedParams {
                 passphrase: Some(&passphrase),
@@ -429,7 +423,7 @@ fn a_new_payload_replaces_one_by_any_other_method() {
     let passphrase = phrase("p");
     let cover = file(&image(90, 80, 3, false, 1));
     for passphrase in [None, Some(&passphrase)] {
-        let methods = [Method::Adaptive, Method::Spread, Method::Lsb];
+        let methods = [Method::Adaptive, Method::Lsb];
         for first in methods {
             for second in methods {
                 let embed_with = |cover, secret, method, seed| {
@@ -442,6 +436,20 @@ fn a_new_payload_replaces_one_by_any_other_method() {
                 let twice = embed_with(&once, b"second", second, b"2");
                 assert_eq!(extract(&twice, passphrase), Ok(b"second".to_vec()));
             }
+        }
+    }
+}
+
+#[test]
+fn a_new_payload_replaces_one_by_spread() {
+    let open = &include_bytes!("../../docs/vectors/spread-open.png")[..];
+    let encrypted = &include_bytes!("../../docs/vectors/spread-encrypted.png")[..];
+    for (cover, passphrase) in [(open, None), (encrypted, Some(&phrase("correct horse")))] {
+        for method in [Some(Method::Adaptive), Some(Method::Lsb)] {
+            let request = EmbedParams { passphrase, method, ..params(cover, b"second", 1) };
+            let stego = CODEC.embed(&request).unwrap();
+            assert!(stego.warnings.contains(&EmbedWarning::Risk(Risk::OverwrittenSecret)));
+            assert_eq!(extract(&stego.file, passphrase), Ok(b"second".to_vec()));
         }
     }
 }
@@ -647,7 +655,7 @@ fn encrypted_stego_png_matches_the_image_crate_output() {
     }
     let passphrase = phrase("correct horse");
     for (index, (cover, profile)) in covers.iter().enumerate() {
-        for method in [Method::Lsb, Method::Spread, Method::Adaptive] {
+        for method in [Method::Lsb, Method::Adaptive] {
             let (method, passphrase) = (Some(method), Some(&passphrase));
             let request = EmbedParams { method, passphrase, ..params(cover, b"x", 1) };
             let ours = embed(&request).unwrap().png;
@@ -860,21 +868,24 @@ fn keyed_test_vectors_match() {
         ("adaptive-encrypted", "n1-0004", Method::Adaptive, 1, Some(&correct)),
         ("adaptive-open", "n1-0005", Method::Adaptive, 1, None),
     ] {
-        let request = EmbedParams {
-            passphrase,
-            method: Some(method),
-            seed: seed.as_bytes(),
-            ..params(&encoded, secret, bits)
-        };
-        let stego = CODEC.embed(&request).unwrap().file;
         let path = dir.join(format!("{name}.png"));
-        if std::env::var_os("STEGCLUSTER_REGENERATE").is_some() {
-            std::fs::create_dir_all(&dir).unwrap();
-            std::fs::write(&path, &stego).unwrap();
+        // `spread` is only read.
+        if method != Method::Spread {
+            let request = EmbedParams {
+                passphrase,
+                method: Some(method),
+                seed: seed.as_bytes(),
+                ..params(&encoded, secret, bits)
+            };
+            let stego = CODEC.embed(&request).unwrap().file;
+            if std::env::var_os("STEGCLUSTER_REGENERATE").is_some() {
+                std::fs::write(&path, &stego).unwrap();
+            }
+            let stored = std::fs::read(&path).unwrap();
+            assert!(decode(&stored) == decode(&stego), "{name}: pixels differ");
         }
         let stored = std::fs::read(&path).unwrap();
         assert_eq!(extract(&stored, passphrase), Ok(secret.to_vec()), "{name}");
-        assert!(decode(&stored) == decode(&stego), "{name}: pixels differ");
 
         let salt = embed::salt(&cover.shape, &cover.raster);
         let master = MasterKey::new(passphrase, &salt);
@@ -1220,7 +1231,7 @@ mod jpeg {
             (None, None, Png, false, Ok(Method::Lsb)),
             (None, None, Png, true, Ok(Method::Adaptive)),
             (None, Some(2), Auto, false, Ok(Method::Lsb)),
-            (Some(Method::Spread), None, Auto, true, Ok(Method::Spread)),
+            (Some(Method::Lsb), None, Auto, true, Ok(Method::Lsb)),
             (
                 Some(Method::Lsb),
                 None,
@@ -1326,7 +1337,7 @@ mod jpeg {
         assert_eq!((response.method, jpeg.method), (Method::Jpeg, Method::Jpeg));
         assert_eq!(response.cover.capacity_bytes, jpeg.capacity_bytes);
         assert!((50..500).contains(&jpeg.safe_bytes.unwrap()), "{jpeg:?}");
-        assert_eq!(response.methods.len(), 7);
+        assert_eq!(response.methods.len(), 6);
     }
 
     #[test]

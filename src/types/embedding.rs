@@ -9,8 +9,7 @@ use crate::{Digest, Warning, display_as_json};
 
 /// The embedding method.
 /// - `lsb`: Replaces the least significant bits, in order.
-/// - `spread`: Uses positions derived from a key. A value whose lowest bit is wrong changes by one
-///   (LSB matching).
+/// - `spread`: Only in the records and images of version 0.5.0 and older. It is read, but not written.
 /// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
 /// - `jpeg`: Changes DCT coefficients, and returns a JPEG (syndrome-trellis codes with J-UNIWARD
 ///   costs, or SI-UNIWARD for a cover in another format).
@@ -35,10 +34,9 @@ impl FromStr for Method {
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "lsb" => Ok(Self::Lsb),
-            "spread" => Ok(Self::Spread),
             "adaptive" => Ok(Self::Adaptive),
             "jpeg" => Ok(Self::Jpeg),
-            other => Err(format!("unknown method {other:?}; known: lsb, spread, adaptive, jpeg")),
+            other => Err(format!("unknown method {other:?}; known: lsb, adaptive, jpeg")),
         }
     }
 }

@@ -43,8 +43,7 @@ fn independent_reader_extracts_every_method() {
     let noise: Vec<u8> =
         (0..6000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
     let image = dir.path().join("stego.png");
-    let spatial =
-        &[(Method::Lsb, 1), (Method::Lsb, 3), (Method::Spread, 1), (Method::Adaptive, 1)][..];
+    let spatial = &[(Method::Lsb, 1), (Method::Lsb, 3), (Method::Adaptive, 1)][..];
     let [colour, grey, deep] = covers();
     for (cover, secret, methods) in [
         (&to_jpeg(&colour), &text, &[(Method::Jpeg, 1)][..]),

@@ -10,7 +10,7 @@ Needs python3, apt-get for the packages, and from PyPI sealwatch, conseal and pi
 
     benches/system/stego/detectability.py --binary target/release/stegcluster
     benches/system/stego/detectability.py --photos ~/Pictures --methods lsb,adaptive
-    benches/system/stego/detectability.py --simulate          # conseal's LSBR, LSBM and HILL instead of ours
+    benches/system/stego/detectability.py --simulate          # conseal's LSBR and HILL instead of ours
 """
 
 import argparse
@@ -61,7 +61,7 @@ SUBSPACE = 100
 LEARNERS = 51
 PASSPHRASE = "detectability"
 BOUNDARY = b"between-the-fields"
-METHODS = ["lsb", "spread", "adaptive"]
+METHODS = ["lsb", "adaptive"]
 
 
 def main():
@@ -82,7 +82,7 @@ def arguments():
                              "better, and never saved by a steganography tool")
     parser.add_argument("--methods", type=comma_list, default=METHODS, help=",".join(METHODS))
     parser.add_argument("--simulate", action="store_true",
-                        help="conseal's LSB replacement, LSB matching and HILL")
+                        help="conseal's LSB replacement and HILL")
     parser.add_argument("--bpp", type=float, default=0.1, help="secret bits per pixel")
     parser.add_argument("--features", type=comma_list, default=["spam"],
                         help="spam (686 dimensions), srmq1 (the rich model with one quantisation, "
@@ -213,9 +213,6 @@ class Simulation:
         rate = self.args.bpp / planes.shape[2]
         if method == "lsb":
             stego = conseal.lsb.simulate(planes, rate, modify=conseal.LSB_REPLACEMENT,
-                                         permute=True, seed=self.seed)
-        elif method == "spread":
-            stego = conseal.lsb.simulate(planes, rate, modify=conseal.LSB_MATCHING,
                                          permute=True, seed=self.seed)
         else:
             stego = np.stack([

@@ -40,7 +40,7 @@ def main():
     parser.add_argument("--binary", default="stegcluster", help="default: from the path")
     parser.add_argument("--photos", type=pathlib.Path, nargs="+", metavar="DIR")
     parser.add_argument("--method", default="adaptive",
-                        help="embed the same sizes with `spread` to see what the detector can find")
+                        help="embed the same sizes with `lsb` to see what the detector can find")
     parser.add_argument("--sides", type=int, nargs="+", default=[256, 640])
     parser.add_argument("--multiples", type=int, nargs="+", default=[1, 4, 8])
     parser.add_argument("--folds", type=int, default=8, help="cross-validation folds")

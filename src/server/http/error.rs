@@ -476,7 +476,7 @@ mod tests {
             (StegoError::UnsupportedVersion { version: 9 }, 422),
             (StegoError::UnsupportedMethod, 400),
             (StegoError::UnsupportedBits { bits: 9 }, 400),
-            (StegoError::OneBitOnly { method: Method::Spread, bits: 2 }, 400),
+            (StegoError::OneBitOnly { method: Method::Adaptive, bits: 2 }, 400),
             (StegoError::PassphraseLength { bytes: 2, max_bytes: 1 }, 400),
         ] {
             let error = HttpError::Service(error.into());

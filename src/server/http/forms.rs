@@ -21,7 +21,7 @@ pub fn field_names<T: ToSchema>() -> FieldNames {
 
 /// Returns the schema of the `method` parameter.
 pub fn method_schema() -> ObjectBuilder {
-    let methods = [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg];
+    let methods = [Method::Lsb, Method::Adaptive, Method::Jpeg];
     let default =
         "Default: `jpeg` for JPEG output. For a PNG, `adaptive` if encrypted, or else `lsb`.";
     let string = ObjectBuilder::new().schema_type(Type::String).description(Some(default));

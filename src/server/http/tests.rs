@@ -999,7 +999,11 @@ async fn form_errors_name_the_field() {
         (&[file, ("bits", b"nine")], "the field `bits`"),
         (&[file, ("bits", b"9")], "9 bits per sample"),
         (&[file, ("method", b"none")], "unknown method \"none\""),
-        (&[file, ("method", b"spread"), ("bits", b"2")], "spread uses one bit of a sample, not 2"),
+        (&[file, ("method", b"spread")], "unknown method \"spread\""),
+        (
+            &[file, ("method", b"adaptive"), ("bits", b"2")],
+            "adaptive uses one bit of a sample, not 2",
+        ),
         (&[file, ("method", &long)], "longer than 4096 bytes"),
         (&[file, ("passphrase", b"\xff")], "UTF-8"),
     ];

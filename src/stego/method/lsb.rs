@@ -270,7 +270,7 @@ impl CarrierRegion {
 /// LSB matching: returns `value` if its LSB equals `bit`, else `value` plus or minus 1. It is
 /// branchless, because payload bits are unpredictable.
 #[inline]
-pub(crate) fn match_lsb(value: u8, bit: u8, up: bool) -> u8 {
+fn match_lsb(value: u8, bit: u8, up: bool) -> u8 {
     let delta = if (up | (value == 0)) & (value != u8::MAX) { 1 } else { u8::MAX };
     value.wrapping_add(delta.wrapping_mul((value ^ bit) & 1))
 }

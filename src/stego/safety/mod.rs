@@ -27,10 +27,9 @@ pub enum NoSafeSize {
         "this cover is public, so a comparison with it reveals every change; use a photo of your own"
     )]
     PublicCover,
-    /// The method is `lsb` or `spread`.
+    /// The method is `lsb`.
     #[error(
-        "the methods lsb and spread also change smooth areas, where detectors notice them; use \
-         adaptive or jpeg"
+        "the method lsb also changes smooth areas, where detectors notice it; use adaptive or jpeg"
     )]
     Method,
     /// The cover's pixels were decoded from a JPEG.

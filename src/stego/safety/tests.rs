@@ -263,7 +263,6 @@ fn each_request_gets_only_its_most_serious_risk() {
         (None, Some(Method::Adaptive), false, Risk::NoPassphrase),
         (Some(&passphrase), Some(Method::Lsb), true, Risk::PUBLIC_COVER),
         (Some(&passphrase), Some(Method::Lsb), false, Risk::NoSafeSize(NoSafeSize::Method)),
-        (Some(&passphrase), Some(Method::Spread), false, Risk::NoSafeSize(NoSafeSize::Method)),
     ] {
         let request = EmbedParams { method, is_common, ..params(&cover, b"secret", passphrase) };
         let mut stego = codec().embed(&request).unwrap();
@@ -274,11 +273,11 @@ fn each_request_gets_only_its_most_serious_risk() {
 }
 
 /// Returns a stego image of each method.
-fn stego_images(passphrase: Option<&Passphrase>) -> [StegoImage; 4] {
-    [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg].map(|method| {
+fn stego_images(passphrase: Option<&Passphrase>) -> [StegoImage; 3] {
+    [Method::Lsb, Method::Adaptive, Method::Jpeg].map(|method| {
         let cover = if method == Method::Jpeg { jpeg(&photo(), 85) } else { png(photo()) };
         // One secret is compressed, the others are not.
-        let secret = vec![7; if method == Method::Spread { 100 } else { 1 }];
+        let secret = vec![7; if method == Method::Adaptive { 100 } else { 1 }];
         let request = EmbedParams { method: Some(method), ..params(&cover, &secret, passphrase) };
         codec().embed(&request).unwrap()
     })

@@ -74,7 +74,7 @@ fn public_image(request: &EmbedRequest) -> Bytes {
 #[tokio::test]
 async fn right_guess_does_not_reproduce_a_record_with_any_method() {
     let codec = Codec::new(CoverCache::new(0));
-    for method in [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg] {
+    for method in [Method::Lsb, Method::Adaptive, Method::Jpeg] {
         for text in [None, Some("open")] {
             let passphrase = || text.map(|text| Passphrase::new(text.into()).unwrap());
             let request = || EmbedRequest { passphrase: passphrase(), ..request(method) };

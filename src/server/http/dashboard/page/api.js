@@ -64,7 +64,7 @@ const ADVICE = {
 };
 
 /** Returns true if the Embed view has this method. */
-export const isOffered = ({ method, bits }) => method !== "spread" && bits === 1;
+export const isOffered = ({ bits }) => bits === 1;
 
 function advice(error) {
   const { problem, code } = error;

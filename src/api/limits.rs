@@ -38,7 +38,7 @@ pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum number of originals in one trace request (HTTP 400).
 pub const TRACE_ORIGINALS_MAX: usize = 16;
-/// A trace searches for each of up to this many originals. More are ranked first.
+/// The command searches for each of up to this many originals, and ranks more first. The dashboard takes no more.
 pub const TRACE_ORIGINALS_UNRANKED_MAX: usize = 3;
 
 /// Maximum `JobCost::work` of a small job. Larger jobs wait in a separate queue.

@@ -101,16 +101,6 @@ pub fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
     }
 }
 
-/// Estimates the ranking of `originals`, which are analysed one by one.
-pub fn rank(image: &ImageInfo, originals: &[ImageInfo]) -> JobCost {
-    let bytes = originals.iter().map(|original| trace(image, &[*original], 0).bytes).max();
-    let original_pixels: u64 = originals.iter().map(|it| it.pixels).sum();
-    JobCost {
-        bytes: bytes.unwrap_or(0),
-        work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS,
-    }
-}
-
 /// Estimates one job that first does `search`, from [`trace`], and then `copy`, from [`mark`]. The
 /// decoded image stays in memory during the search.
 pub fn search_and_copy(image: &ImageInfo, search: JobCost, copy: JobCost) -> JobCost {

@@ -545,40 +545,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn trace_opens_only_the_likely_ones_of_many_originals() {
-        let fixture = TestService::new();
-        let photo = Bytes::from_static(stegcluster_stego::default_cover());
-        let copy = mark(&fixture, "a", &photo, "anna").await.unwrap().file;
-        let image = |number| stegcluster_imaging::synthetic::dataset(number).unwrap();
-        let others = [1, 2, 3].map(image);
-        for (id, file) in ["b", "c", "d"].into_iter().zip(&others) {
-            let record = Record {
-                cover_sha256: Digest::sha256(file),
-                ..stegcluster_fixtures::records::mark_record(id, "bob")
-            };
-            fixture.service.propose(vec![Command::Put { record }]).await.unwrap();
-        }
-        let trace = async |image| {
-            let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
-            let originals = others.iter().chain([&photo]).cloned().collect();
-            let request = TraceRequest { image, originals, consistency: Consistency::Linearizable };
-            fixture.service.trace(request, permit).await.unwrap()
-        };
-        let is_opened = |file: &Bytes| {
-            fixture
-                .service
-                .deps()
-                .covers
-                .peek::<stegcluster_watermark::Original>(Digest::sha256(file))
-                .is_some()
-        };
-        let traced = trace(copy).await;
-        assert!(traced.is_traced() && traced.warnings.is_empty(), "{traced:?}");
-        assert!(is_opened(&photo) && !others.iter().any(is_opened));
-        assert_eq!(trace(image(4)).await.warnings, [stegcluster_api::trace::only_ranked()]);
-    }
-
-    #[tokio::test]
     async fn copies_differ_by_recipient_and_are_idempotent() {
         let fixture = TestService::new();
         let image = Bytes::from_static(stegcluster_stego::default_cover());

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::limits::TRACE_ORIGINALS_UNRANKED_MAX;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
-    TraceResponse, TracedImage, caveat, only_ranked,
+    TraceResponse, TracedImage, caveat,
 };
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
@@ -18,8 +17,8 @@ use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{
-    CoarseFeatures, CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome,
-    Query, Stray, SuspectImage, cost,
+    CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
+    SuspectImage, cost,
 };
 
 use super::copies::LedgerCopies;
@@ -77,7 +76,7 @@ impl KnownOriginal {
     }
 }
 
-/// What all searches of one request share.
+/// What a search needs besides the originals.
 struct SearchInput {
     image: InspectedImage,
     /// The watermark of the record of this file.
@@ -172,12 +171,7 @@ impl Service {
             Ok(file) => {
                 let image = InspectedImage { file, sha256 };
                 let exact = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-                self.search(
-                    &Arc::new(SearchInput { image, exact, index }),
-                    originals.clone(),
-                    permit,
-                )
-                .await
+                self.search(SearchInput { image, exact, index }, originals.clone(), permit).await
             }
             Err(error) => Err(error),
         };
@@ -209,70 +203,18 @@ impl Service {
         })
     }
 
-    /// Searches with all `originals` if they are few. Otherwise searches blindly, and then with those
-    /// that the image may show.
+    /// Searches the image on a codec thread, with each of the `originals`.
     async fn search(
         &self,
-        input: &Arc<SearchInput>,
-        mut originals: Vec<KnownOriginal>,
-        permit: &Permit,
-    ) -> Result<TraceResponse> {
-        let given_count = originals.len();
-        if originals.iter().unique_by(|it| it.upload.sha256).count() <= TRACE_ORIGINALS_UNRANKED_MAX
-        {
-            return self.search_with(input, originals, permit).await;
-        }
-        let mut response = self.search_with(input, Vec::new(), permit).await?;
-        let mut likely =
-            response.take_mentioned(&mut originals, |it, digest| it.marked_as == digest);
-        if !originals.is_empty() && (likely.is_empty() || !response.explained) {
-            likely.extend(self.rank(input, originals, permit).await?);
-        }
-        let has_left_out = likely.len() < given_count;
-        if !likely.is_empty() {
-            response = self.search_with(input, likely, permit).await?;
-        }
-        if has_left_out && !response.explained {
-            response.warnings.push(only_ranked());
-        }
-        Ok(response)
-    }
-
-    /// Returns those of the `originals` that the image may show, the likeliest first.
-    async fn rank(
-        &self,
-        input: &Arc<SearchInput>,
-        originals: Vec<KnownOriginal>,
-        permit: &Permit,
-    ) -> Result<Vec<KnownOriginal>> {
-        let cost = cost::rank(input.image.file.info(), &infos_of(&originals));
-        let input = Arc::clone(input);
-        let cache = self.deps().covers.clone();
-        let rank = move |_: Reservation| {
-            let analyse = |it: &KnownOriginal| {
-                cache.get_or_load(it.cache_key(), || it.open().map(|it| CoarseFeatures::new(&it)))
-            };
-            let features: Vec<_> = originals.iter().map(analyse).try_collect()?;
-            let suspect = SuspectImage::without_colours(input.image.file.open()?)?;
-            let analysed = originals.into_iter().zip(features.iter().map(Arc::as_ref));
-            Ok(stegcluster_watermark::rank(&suspect, analysed))
-        };
-        self.run_job(cost, permit.timeout(), rank).await?
-    }
-
-    /// Searches the image on a codec thread, with each of the `originals`.
-    async fn search_with(
-        &self,
-        input: &Arc<SearchInput>,
+        input: SearchInput,
         originals: Vec<KnownOriginal>,
         permit: &Permit,
     ) -> Result<TraceResponse> {
         let keys = input.index.keys() as u64;
         let cost = cost::trace(input.image.file.info(), &infos_of(&originals), keys);
-        let input = Arc::clone(input);
         let cache = self.deps().covers.clone();
         let search = move |_: Reservation| {
-            let SearchInput { image, exact, index } = &*input;
+            let SearchInput { image, exact, index } = &input;
             let given: Vec<Digest> = originals.iter().map(|original| original.marked_as).collect();
             let open = |it: &KnownOriginal| cache.get_or_load(it.cache_key(), || it.open());
             let opened: Vec<_> = originals.iter().map(open).try_collect()?;

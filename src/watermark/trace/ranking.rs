@@ -4,7 +4,6 @@
 //! few hundred coarsest, and keeps only how well they fit. It reads no watermark.
 
 use itertools::Itertools as _;
-use stegcluster_imaging::cache::Cacheable;
 
 use crate::suspect::SuspectImage;
 use crate::verify::original::Original;
@@ -39,18 +38,11 @@ impl CoarseFeatures {
     }
 
     fn score(&self, suspect: &Features) -> f64 {
-        stegcluster_imaging::cancel::checkpoint();
         let count = (COMPARISONS / suspect.keypoints.len().max(1)).max(COMPARED_KEYPOINTS_MIN);
         let layers = self.layers.iter().map(|layer| layer.coarsest(count)).collect_vec();
         let is_featureless = layers.iter().all(|layer| layer.keypoints.len() < KEYPOINTS_MIN);
         let lowest = if is_featureless { SCORE_MIN } else { 0.0 };
         layers.iter().map(|layer| best_score(layer, suspect)).fold(lowest, f64::max)
-    }
-}
-
-impl Cacheable for CoarseFeatures {
-    fn bytes(&self) -> usize {
-        self.layers.iter().map(PackedFeatures::bytes).sum()
     }
 }
 

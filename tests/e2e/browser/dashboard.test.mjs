@@ -1219,23 +1219,25 @@ describe("batches and formats", () => {
     });
   });
 
-  test("40 originals are sent in batches, and the report gets those of the shown response", async () => {
-    const anna = recordOf("20.jpg", "anna");
-    const files = Array.from({ length: 40 }, (_, number) => fakeImage(`${number}.jpg`));
+  test("three originals go into one request and into the report, and four are refused", async () => {
+    const anna = recordOf("2.jpg", "anna");
+    const files = Array.from({ length: 4 }, (_, number) => fakeImage(`${number}.jpg`));
     await withPage(cluster.url("n1"), {}, async (page) => {
       const batches = [];
       const originalsIn = (route) => [...route.request().postData().matchAll(/name="original"; filename="(.*?)"/g)].map((match) => match[1]);
       await page.route("**/api/v1/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
       await page.route("**/api/v1/trace*", (route) => {
         batches.push(originalsIn(route));
-        return route.fulfill({ json: batches.at(-1).includes("20.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [])] } : NOT_FOUND });
+        return route.fulfill({ json: batches.at(-1).includes("2.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [])] } : NOT_FOUND });
       });
       await page.route("**/api/v1/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
       await show(page, "trace");
       await page.setInputFiles("#trace-original input", files);
       await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
+      await textIs(page, "#trace-message", /at most 3 originals, and you have chosen 4/);
+      await page.setInputFiles("#trace-original input", files.slice(0, 3));
       await textIs(page, ".traced .verdict", /anna$/);
-      assert.deepEqual(batches.map((batch) => batch.length), [0, 16, 16]);
+      assert.deepEqual(batches, [["0.jpg", "1.jpg", "2.jpg"]]);
       assert.equal((await download(page, "#trace-report")).bytes.toString(), batches.at(-1).join());
     });
   });

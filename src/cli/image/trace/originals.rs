@@ -1,8 +1,8 @@
 //! Finds the originals that the ledger knows, and traces an image with those that it may show. Begin with
 //! [`Originals`].
 //!
-//! A node ranks the originals of one request. A directory is ranked here instead, so that it need not be
-//! uploaded for each image.
+//! A node searches every original of a request. So many originals are ranked here first, which also saves
+//! their upload for each image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

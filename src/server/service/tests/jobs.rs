@@ -17,8 +17,7 @@ use stegcluster_imaging::synthetic;
 use stegcluster_stego::{Codec, CoverCache, EmbedParams, JobOptions};
 use stegcluster_types::OutputFormat;
 use stegcluster_watermark::{
-    CoarseFeatures, CopyOptions, Digest, Embedder, HostImage, Key, MemoryIndex, Original, Query,
-    SuspectImage,
+    CopyOptions, Embedder, HostImage, Key, MemoryIndex, Query, SuspectImage,
 };
 
 enum Limit {
@@ -30,7 +29,7 @@ enum Limit {
 }
 
 /// Each function that calls `run_job`, with a limit for each of its calls.
-const JOBS: [(&str, Limit); 17] = [
+const JOBS: [(&str, Limit); 16] = [
     ("capacity", Limit::Checkpoint(capacity)),
     ("compare", Limit::BoundedInput(header)),
     ("compare", Limit::Checkpoint(compare)),
@@ -39,15 +38,14 @@ const JOBS: [(&str, Limit); 17] = [
     ("extract", Limit::Checkpoint(extract)),
     ("make_copy", Limit::Checkpoint(mark)),
     ("pixel_digest", Limit::Checkpoint(pixel_digest)),
-    ("rank", Limit::Checkpoint(rank)),
     ("read_header", Limit::BoundedInput(header)),
     ("recipients", Limit::BoundedInput(recipients)),
     ("report", Limit::Checkpoint(preview)),
     ("robust_capacity", Limit::Checkpoint(robust_capacity)),
     ("run_embed", Limit::Checkpoint(embed)),
+    ("search", Limit::Checkpoint(trace)),
     ("search_and_copy", Limit::Checkpoint(mark)),
     ("search_parents", Limit::Checkpoint(trace)),
-    ("search_with", Limit::Checkpoint(trace)),
 ];
 
 #[test]
@@ -147,14 +145,6 @@ fn mark() {
     let embedder = Embedder::new(&Key::new([7; 32]));
     let host = uncancelled(|| HostImage::open(PHOTO, CopyOptions::default(), &embedder).unwrap());
     host.embed(&embedder, 1).unwrap();
-}
-
-fn rank() {
-    let file = stegcluster_stego::default_cover();
-    let suspect = uncancelled(|| SuspectImage::open(file).unwrap());
-    let features =
-        uncancelled(|| CoarseFeatures::new(&Original::open(file, Digest::default()).unwrap()));
-    stegcluster_watermark::rank(&suspect, [((), &features)]);
 }
 
 fn trace() {

@@ -89,11 +89,6 @@ impl PackedFeatures {
         let descriptors = self.descriptors[first..].iter().map(unpack).collect();
         Features { size: self.size, keypoints: self.keypoints[first..].to_vec(), descriptors }
     }
-
-    /// Returns the heap memory in bytes.
-    pub fn bytes(&self) -> usize {
-        size_of_val(&*self.keypoints) + size_of_val(&*self.descriptors)
-    }
 }
 
 /// Bounds the time and memory for one image.

@@ -1,17 +1,17 @@
-// Finds the originals that the ledger knows, and traces an image with them, in several requests if
-// necessary. The node ranks the originals of each request. Start at `traceWithOriginals`.
+// Finds the originals that the ledger knows, and traces an image with them.
+// Start at `traceWithOriginals`.
 
 import { FILES_BYTES_MAX, fileDigest, requestJson } from "./api.js";
 import { shortList } from "./format.js";
 
-/** The most originals in one request, from `api/limits.rs`. */
-const ORIGINALS_MAX = 16;
+/** `TRACE_ORIGINALS_UNRANKED_MAX` in `api/limits.rs`. Only the command can rank more originals. */
+const ORIGINALS_MAX = 3;
 
 /** Why a file is not used as an original. */
 const SKIP_REASONS = {
   unknown: "no copy was marked from exactly these pixels. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change",
   copy: "a marked copy is not an original",
-  tooLarge: "too large to be sent together with the traced image",
+  tooLarge: "too large to be sent together with the other files",
   unreadable: "changed, moved or deleted since it was chosen",
 };
 
@@ -22,12 +22,18 @@ const SKIP_REASONS = {
  *
  * @returns {Promise<{response, sent: File[], notes: string[]}>} the response, the originals in its
  *   request, and a note for each kind of file that was skipped.
+ * @throws if there are more than `ORIGINALS_MAX` files.
  */
 export async function traceWithOriginals(query, files) {
-  const freeBytes = FILES_BYTES_MAX - query.file.size;
-  const { originals, notes } = await findOriginals(query, files, freeBytes);
-  const { response, batch } = await traceInBatches(query, originals, freeBytes);
-  return { response, sent: batch.map((original) => original.file), notes };
+  if (files.length > ORIGINALS_MAX) {
+    const error = new Error(`this page takes at most ${ORIGINALS_MAX} originals, and you have chosen ${files.length}`);
+    error.advice = "Choose the likely ones, or use the command line, which can search a whole folder.";
+    throw error;
+  }
+  const { originals, notes } = await findOriginals(query, files);
+  query.onProgress("Tracing the image…");
+  const response = await requestJson(...traceRequest("/api/v1/trace", "application/json", query, originals));
+  return { response, sent: originals, notes };
 }
 
 /** Returns the arguments of `request` for `route`, which takes the form of a trace. */
@@ -38,8 +44,9 @@ export function traceRequest(route, accept, { file, isStale, signal }, originals
   return [`${route}${isStale ? "?consistency=stale" : ""}`, { method: "POST", body, signal, headers: { Accept: accept } }];
 }
 
-async function findOriginals(query, files, freeBytes) {
-  const originals = new Map();
+async function findOriginals(query, files) {
+  const originals = [];
+  let freeBytes = FILES_BYTES_MAX - query.file.size;
   const skipped = new Map(Object.keys(SKIP_REASONS).map((role) => [role, []]));
   for (const [index, file] of files.entries()) {
     query.onProgress(`Checking original ${index + 1} of ${files.length}…`);
@@ -51,12 +58,15 @@ async function findOriginals(query, files, freeBytes) {
     let role = sha256 ? await roleOf(sha256, query) : "unreadable";
     const pixels = role === "unknown" ? await pixelDigest(file, query) : null;
     if (pixels) role = await roleOf(pixels, query);
-    const digest = pixels ?? sha256;
-    if (role === "original") originals.set(digest, { file, digest });
-    else skipped.get(role).push(file.name);
+    if (role === "original") {
+      originals.push(file);
+      freeBytes -= file.size;
+    } else {
+      skipped.get(role).push(file.name);
+    }
   }
   const notes = [...skipped].filter(([, names]) => names.length).map(([role, names]) => `Skipped ${shortList(names)}: ${SKIP_REASONS[role]}.`);
-  return { originals: [...originals.values()], notes };
+  return { originals, notes };
 }
 
 const pixelDigests = new WeakMap();
@@ -89,63 +99,4 @@ async function roleOf(digest, { isStale, signal }) {
     if (!next || next === parameters.get("after")) return role;
     parameters.set("after", next);
   }
-}
-
-/**
- * Returns the last response, and the `batch` of originals in its request.
- *
- * If the originals do not fit into one request, traces without them first. Then sends them in
- * batches, until somebody is named for every located image. Each batch begins with the originals of
- * all images found so far, so the last response replaces the earlier ones.
- */
-async function traceInBatches(query, originals, freeBytes) {
-  const send = async (batch) => {
-    const files = batch.map((original) => original.file);
-    return { batch, response: await requestJson(...traceRequest("/api/v1/trace", "application/json", query, files)) };
-  };
-  query.onProgress("Tracing the image…");
-  if (firstBatch(originals, freeBytes).length === originals.length) return send(originals);
-  let last = await send([]);
-  let queue = originals;
-  const likely = [];
-  for (;;) {
-    const mentioned = mentionedImages(last.response);
-    const added = queue.filter((original) => mentioned.has(original.digest));
-    const isConfirmed = likely.length > 0 && namesEveryImage(last.response);
-    if (!added.length && (!queue.length || isConfirmed)) return last;
-    likely.push(...added);
-    queue = queue.filter((original) => !added.includes(original));
-
-    query.onProgress(`Tracing the image with its originals, ${queue.length + added.length} of ${originals.length} left…`);
-    last = await send(firstBatch([...likely, ...queue], freeBytes));
-    const triedCount = last.batch.length - likely.length;
-    if (triedCount <= 0) {
-      const isSkipped = last.batch.length < likely.length + queue.length;
-      if (isSkipped) last.response.warnings.push({ code: "originals_skipped", message: "not all originals were used; crop to one image, and trace again" });
-      return last;
-    }
-    const found = mentionedImages(last.response);
-    likely.push(...queue.splice(0, triedCount).filter((original) => found.has(original.digest)));
-  }
-}
-
-/** Returns the originals from the start of `queue` that fit into one request. */
-function firstBatch(queue, freeBytes) {
-  const batch = [];
-  let totalBytes = 0;
-  for (const original of queue.slice(0, ORIGINALS_MAX)) {
-    totalBytes += original.file.size;
-    if (totalBytes > freeBytes) break;
-    batch.push(original);
-  }
-  return batch;
-}
-
-const namesEveryImage = ({ records, images }) => records.length > 0 && images.every(({ scores }) => scores.some((score) => score.named));
-
-/** Returns the digests of all images that a response mentions. */
-function mentionedImages({ records, leads, images }) {
-  const mentioned = [...records, ...leads.map((lead) => lead.record).filter(Boolean)];
-  const digests = mentioned.flatMap(({ cover_sha256, stego_sha256, mark }) => [cover_sha256, stego_sha256, mark?.pixel_digest, ...(mark?.parents ?? []).map((parent) => parent.image)]);
-  return new Set([...digests, ...images.map((image) => image.original_sha256)]);
 }

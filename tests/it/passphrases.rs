@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
-use stegcluster_fixtures::{has_terminal, has_tools, skip};
+use stegcluster_fixtures::{has_terminal, skip};
 use stegcluster_types::Digest;
 
 use crate::cli::{stderr, stdout};
@@ -11,8 +11,8 @@ use crate::workspace::Workspace;
 
 const PEM: &str = "-----BEGIN KEY-----\nbWluZQ==\n-----END KEY-----\n";
 const NO_PAYLOAD: &str = "no payload found";
-/// A shell command that succeeds if the terminal's echo is off.
-const IS_MUTED: &str = "stty -a </dev/tty | grep -q -- ' -echo '";
+/// A shell command that waits until the terminal's echo is off. rpassword shows its prompt before that.
+const AWAIT_MUTED: &str = r#"timeout 60 sh -c 'until stty -a <"$(cat terminal)" | grep -q -- " -echo "; do sleep 0.01; done'"#;
 
 #[test]
 fn the_same_passphrase_opens_the_image_in_any_encoding() {
@@ -120,7 +120,8 @@ fn a_prompt_needs_a_terminal() {
 /// Runs `script` on a pseudo-terminal, and types each answer once its prompt is shown. Returns the
 /// screen, which ends with the exit code. Asserts that the terminal has its settings back.
 pub(crate) fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str)]) -> String {
-    let script = format!("stty -g >before; {script}; echo \"exit $?\"; stty -g >after");
+    let script =
+        format!("tty >terminal; stty -g >before; {script}; echo \"exit $?\"; stty -g >after");
     let mut command = dir.command("timeout");
     command.args(["60", "script", "-qec", &script, "/dev/null"]).env("SHELL", "/bin/sh");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -134,6 +135,7 @@ pub(crate) fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str
             assert!(read.is_ok(), "no {prompt:?} in {}", String::from_utf8_lossy(&screen));
             screen.extend(byte);
         }
+        dir.ok(AWAIT_MUTED);
         keyboard.write_all(answer.as_bytes()).unwrap();
     }
     output.read_to_end(&mut screen).unwrap();
@@ -191,52 +193,6 @@ fn an_empty_answer_generates_a_passphrase_that_only_the_terminal_shows() {
     assert_eq!(dir.ok("$EXTRACT a.png --passphrase-file key --out -"), "noon");
 }
 
-/// Returns a script that runs `command`, which waits for the pipe `slow`. The script prints "muted"
-/// once the echo is off. It fills the pipe with `file` once the user has typed a line.
-fn with_slow_input(command: &str, file: &str) -> String {
-    let is_typed = "bash -c 'read -t 0' </dev/tty";
-    format!(
-        "rm -f slow; mkfifo slow; {{ until {IS_MUTED}; do :; done; echo muted; \
-         until {is_typed}; do :; done; cat {file} >slow; }} & {command}"
-    )
-}
-
-#[test]
-fn a_passphrase_that_is_typed_early_is_not_echoed() {
-    if !has_terminal() || !has_tools(&["bash"]) {
-        return;
-    }
-    let dir = Workspace::new();
-    let embed = "${EMBED%cover.png} slow note.txt -p --out a.png";
-    for (script, typed) in [
-        (with_slow_input(embed, "cover.png"), "\nzebra\nzebra\n"),
-        (with_slow_input("$EXTRACT slow --out b", "a.png"), "zebra\n"),
-    ] {
-        let screen = on_terminal(&dir, &script, &[("muted", typed)]);
-        assert!(screen.ends_with("exit 0") && !screen.contains("zebra"), "{screen}");
-    }
-    assert_eq!(dir.ok("cat b"), "noon");
-
-    // This file is no image, so the command fails before its prompt.
-    let failing = with_slow_input("$EXTRACT slow", "note.txt");
-    let script = format!("{failing}; bash -c 'read -t 0' && echo the shell got a line");
-    let screen = on_terminal(&dir, &script, &[("muted", "zebra\n")]);
-    assert!(screen.contains("not a readable image") && !screen.contains("shell got"), "{screen}");
-}
-
-#[test]
-fn ctrl_c_before_the_prompt_restores_the_terminal() {
-    if !has_terminal() {
-        return;
-    }
-    let dir = Workspace::new();
-    let script = format!(
-        "trap : INT; mkfifo slow; {{ until {IS_MUTED}; do :; done; echo muted; }} & $EXTRACT slow"
-    );
-    let screen = on_terminal(&dir, &script, &[("muted", "\x03")]);
-    assert!(screen.ends_with("exit 130"), "{screen}");
-}
-
 #[test]
 fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
     if !has_terminal() {
@@ -244,17 +200,28 @@ fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
     }
     let dir = Workspace::new();
     let first = "Passphrase: ";
-    let too_long = "x".repeat(4095) + "\n";
     for (dialogue, expected) in [
         (&[(first, "one\n"), ("passphrase: ", "two\n")][..], "the passphrases differ"),
         (&[(first, "\x04")], "the passphrase is empty"),
-        (&[(first, too_long.as_str())], "too long"),
+        (&[(first, "caf\u{fffd}\n")], "not UTF-8"),
         (&[(first, "half\x03")], "exit 130"),
     ] {
         let screen = on_terminal(&dir, "$EMBED note.txt -p --out a.png", dialogue);
         assert!(screen.contains(expected), "{screen}");
         assert!(!dir.path("a.png").exists());
     }
+}
+
+#[test]
+fn ctrl_c_at_the_prompt_of_extract_skips_the_remaining_images() {
+    if !has_terminal() {
+        return;
+    }
+    let dir = Workspace::new();
+    dir.ok("$EMBED note.txt --out plain.png");
+    let screen =
+        on_terminal(&dir, "$EXTRACT cover.png plain.png --out out/", &[("cover.png: ", "\x03")]);
+    assert!(screen.ends_with("exit 130") && !dir.path("out/note.txt").exists(), "{screen}");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, fstat};
 use serde_json::json;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
@@ -13,7 +12,6 @@ use stegcluster_types::Warning;
 
 use super::failure;
 use super::passphrase::{self, PassphraseArgs};
-use super::prompt::{self, Terminal};
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _, base_name, read_image};
@@ -59,9 +57,6 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     let source = args.passphrase.source()?;
     let stdin_has_image = args.images.iter().any(|image| files::is_stdin(image));
     let may_ask = source.is_none() && passphrase::can_ask(stdin_has_image);
-    // A pager at the end of a pipe changes the terminal too, and might restore it without echo.
-    let may_mute = may_ask && prompt::is_echoing() && !is_stdout_a_pipe();
-    let muted = if may_mute { Terminal::mute() } else { None };
     let images = &args.images;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
@@ -83,7 +78,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     };
     let mut key = match source {
         Some(source) => Key::Given(source.for_extracting()?),
-        None if may_ask => Key::NotYetAsked(muted),
+        None if may_ask => Key::NotYetAsked,
         None => Key::None,
     };
     let mut written = Vec::new();
@@ -137,8 +132,8 @@ enum Key {
     /// From a flag or from the prompt. An image without a passphrase is rejected, because anybody
     /// could have made it.
     Given(Passphrase),
-    /// The user is asked once an image needs one. The terminal may be muted already.
-    NotYetAsked(Option<Terminal>),
+    /// The user is asked once an image needs one.
+    NotYetAsked,
     None,
 }
 
@@ -150,24 +145,15 @@ impl Key {
             return Ok(codec.extract(image, Some(passphrase))?);
         }
         let result = codec.extract(image, None);
-        if !matches!(result, Err(StegoError::NoPayload)) {
+        if !matches!(result, Err(StegoError::NoPayload)) || !matches!(self, Self::NotYetAsked) {
             return Ok(result?);
         }
-        let Self::NotYetAsked(muted) = std::mem::replace(self, Self::None) else {
-            return Ok(result?);
-        };
-        let Some(mut terminal) = muted.or_else(Terminal::mute) else { return Ok(result?) };
+        *self = Self::None;
         let prompt = format!("Passphrase for {}: ", path.escaped());
-        let typed = passphrase::ask(&mut terminal, &prompt)?;
-        drop(terminal);
-        let Some(typed) = typed else { return Ok(result?) };
+        let Some(typed) = passphrase::ask(&prompt)? else { return Ok(result?) };
         *self = Self::Given(typed);
         self.extract(image, path)
     }
-}
-
-fn is_stdout_a_pipe() -> bool {
-    fstat(std::io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
 }
 
 /// Tells the receiver what was written.

@@ -8,6 +8,5 @@ pub mod extract;
 pub mod failure;
 pub mod mark;
 pub mod passphrase;
-mod prompt;
 pub mod reader;
 pub mod trace;

@@ -1,21 +1,28 @@
 //! Gets a passphrase from a file, standard input or the terminal. It is never the value of a flag,
 //! which other users see in the process list.
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use itertools::Itertools as _;
+use rustix::process::getpgrp;
+use rustix::termios::tcgetpgrp;
+use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
 
-use super::prompt::{self, Terminal};
 use crate::shared::files::{EscapedPath as _, is_stdin, open};
-use crate::shared::output;
+use crate::shared::{interrupt, output};
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
 const KEY_BUFFER_BYTES: usize = 64 * 1024;
+
+/// How long to wait for the handler of a signal.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags that say where the passphrase comes from.
 #[derive(Debug, clap::Args)]
@@ -35,7 +42,7 @@ impl PassphraseArgs {
         self.passphrase || self.passphrase_file.is_some()
     }
 
-    /// Returns where the passphrase comes from. Call this first: it turns off the terminal's echo.
+    /// Returns where the passphrase comes from.
     ///
     /// # Errors
     /// There is no terminal to ask on, or `-p` seems to be followed by a passphrase.
@@ -52,9 +59,11 @@ impl PassphraseArgs {
             "the word after -p names no file. -p takes no value, because other users would see it; it \
              asks for the passphrase"
         );
-        let terminal = Terminal::mute();
-        let terminal = terminal.context("there is no terminal to ask on; use --passphrase-file")?;
-        Ok(Some(PassphraseSource::Prompt(terminal)))
+        anyhow::ensure!(
+            terminal().is_ok(),
+            "there is no terminal to ask on; use --passphrase-file"
+        );
+        Ok(Some(PassphraseSource::Prompt))
     }
 
     /// Returns the file to read. A terminal is not read as a file, because it would echo.
@@ -77,7 +86,7 @@ fn is_flag_followed_by_word() -> bool {
 /// Where a passphrase comes from.
 pub enum PassphraseSource<'a> {
     File(&'a Path),
-    Prompt(Terminal),
+    Prompt,
 }
 
 impl PassphraseSource<'_> {
@@ -90,25 +99,21 @@ impl PassphraseSource<'_> {
         let check = |passphrase: &Passphrase| {
             if is_robust { passphrase.check_for_robust() } else { Ok(()) }
         };
-        let mut terminal = match self {
-            Self::File(file) => {
-                let passphrase = read_for_embedding(file)?;
-                check(&passphrase).with_context(|| file.escaped())?;
-                return Ok(passphrase);
-            }
-            Self::Prompt(terminal) => terminal,
-        };
-        let prompt = "An empty answer generates a passphrase.\nPassphrase: ";
-        let line = terminal.ask(prompt).context("cannot read the passphrase")?;
+        if let Self::File(file) = self {
+            let passphrase = read_for_embedding(file)?;
+            check(&passphrase).with_context(|| file.escaped())?;
+            return Ok(passphrase);
+        }
+        let line = read_line("An empty answer generates a passphrase.\nPassphrase: ")?;
         let line = line.context("the passphrase is empty")?;
         if line.is_empty() {
-            return generate(&terminal);
+            return generate();
         }
         let passphrase = Passphrase::new(line.as_str().to_owned())?;
         anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
         check(&passphrase)?;
         // A typo would lose the secret.
-        let repeated = ask(&mut terminal, "Repeat the passphrase: ")?;
+        let repeated = ask("Repeat the passphrase: ")?;
         let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
         anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
         Ok(passphrase)
@@ -121,24 +126,21 @@ impl PassphraseSource<'_> {
     pub fn for_extracting(self) -> Result<Passphrase> {
         match self {
             Self::File(file) => read(file),
-            Self::Prompt(mut terminal) => {
-                ask(&mut terminal, "Passphrase: ")?.context("the passphrase is empty")
-            }
+            Self::Prompt => ask("Passphrase: ")?.context("the passphrase is empty"),
         }
     }
 }
 
 /// Generates a passphrase, and shows it on the terminal only.
-fn generate(terminal: &Terminal) -> Result<Passphrase> {
+fn generate() -> Result<Passphrase> {
     let mut random = Zeroizing::new([0; _]);
     getrandom::fill(random.as_mut_slice())
         .map_err(|cause| anyhow!("cannot generate a passphrase: {cause}"))?;
     let passphrase = Passphrase::generate(*random);
-    terminal.show(
-        "The passphrase is shown only this once. Send it another way than the image:\n\n    ",
-    );
-    terminal.show(passphrase.as_str());
-    terminal.show("\n\n");
+    let note = "The passphrase is shown only this once. Send it another way than the image:";
+    terminal()
+        .and_then(|mut terminal| write!(terminal, "{note}\n\n    {}\n\n", passphrase.as_str()))
+        .context("cannot show the passphrase")?;
     Ok(passphrase)
 }
 
@@ -179,16 +181,44 @@ pub fn read(path: &Path) -> Result<Passphrase> {
 /// standard input indicates a script, unless it carries the image.
 pub fn can_ask(stdin_has_image: bool) -> bool {
     let is_attended = io::stdin().is_terminal() || stdin_has_image && io::stderr().is_terminal();
-    is_attended && prompt::is_in_foreground()
+    // A prompt would suspend a background job.
+    let is_in_foreground = terminal().is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
+    is_attended && is_in_foreground
 }
 
 /// Asks for a passphrase. Returns `None` if the user types nothing.
 ///
 /// # Errors
-/// [`Terminal::ask`] failed.
-pub fn ask(terminal: &mut Terminal, prompt: &str) -> Result<Option<Passphrase>> {
-    match terminal.ask(prompt).context("cannot read the passphrase")? {
+/// The terminal failed, or the answer is too long or not UTF-8.
+pub fn ask(prompt: &str) -> Result<Option<Passphrase>> {
+    match read_line(prompt)? {
         Some(line) if !line.is_empty() => Ok(Some(Passphrase::new(line.as_str().to_owned())?)),
         _ => Ok(None),
     }
+}
+
+/// Shows `prompt` on the terminal, and reads a line without echo. Returns `None` after Ctrl-D.
+fn read_line(prompt: &str) -> Result<Option<Zeroizing<String>>> {
+    let line = match rpassword::prompt_password(prompt) {
+        Ok(line) => Zeroizing::new(line),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) => {
+            if interrupt::is_error(&error) {
+                // Ctrl-C has raised SIGINT. Its handler runs on another thread, and ends the process.
+                sleep_blocking(HANDLER_TIMEOUT);
+            }
+            return Err(error).context("cannot read the passphrase");
+        }
+    };
+    // rpassword replaces all invalid input with this one character, which would weaken the passphrase.
+    anyhow::ensure!(
+        !line.contains(char::REPLACEMENT_CHARACTER),
+        "the terminal's input is not UTF-8; use --passphrase-file"
+    );
+    Ok(Some(line))
+}
+
+/// Opens the controlling terminal, on which rpassword asks.
+fn terminal() -> io::Result<File> {
+    File::options().write(true).open("/dev/tty")
 }

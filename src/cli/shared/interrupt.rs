@@ -22,12 +22,6 @@ static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(Interrupt::default);
 /// How long after a signal the process exits. `None` leaves that to the command.
 static EXIT_DELAY: Mutex<Option<Duration>> = Mutex::new(Some(Duration::ZERO));
 
-/// Runs just before a signal ends the process.
-static CLEANUP: Mutex<Option<Cleanup>> = Mutex::new(None);
-
-/// Undoes what would outlive the process, such as the settings of a terminal.
-pub type Cleanup = Box<dyn FnOnce() + Send>;
-
 /// Installs the signal handler. Call it only once.
 ///
 /// # Errors
@@ -36,11 +30,7 @@ pub fn install() -> anyhow::Result<()> {
     let on_signal = || {
         INTERRUPT.raise();
         let Some(delay) = *EXIT_DELAY.lock() else { return };
-        let cleanup = CLEANUP.lock().take();
-        match cleanup {
-            Some(cleanup) => cleanup(),
-            None => sleep_blocking(delay),
-        }
+        sleep_blocking(delay);
         #[expect(clippy::disallowed_methods, reason = "the main thread is blocked or computing")]
         std::process::exit(report().into());
     };
@@ -57,12 +47,6 @@ pub fn cancel_signal() -> StopSignal {
 pub fn take_over() -> Interrupt {
     *EXIT_DELAY.lock() = None;
     INTERRUPT.clone()
-}
-
-/// Sets what runs if a signal ends the process. No destructor runs then. While a cleanup is set, the
-/// process does not wait for cancelled requests: the command is at a prompt, and would not notice.
-pub fn set_cleanup(cleanup: Option<Cleanup>) {
-    *CLEANUP.lock() = cleanup;
 }
 
 /// Returns true if a signal has arrived.

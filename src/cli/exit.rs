@@ -159,6 +159,9 @@ fn uses_cluster(command: &Command) -> bool {
 /// Returns the codes that only `command` has, or that have a more exact meaning there.
 fn own_codes(command: &str) -> &'static [CodeDoc] {
     match command {
+        "stegcluster" => {
+            &[(NEGATIVE, "a negative result; the page of each command has the details")]
+        }
         "serve" => &[
             (OK, "stopped on request"),
             (FAILED, "stopped by an error"),

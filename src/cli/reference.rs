@@ -7,35 +7,16 @@
 use std::io;
 use std::path::PathBuf;
 
-use clap::{Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
-use stegcluster_config::resolve::CONFIG_VARIABLE;
-use stegcluster_config::{datadir, settings};
+use stegcluster_config::settings;
 
 use super::{Cli, exit};
 use crate::shared::destination::Destination;
-use crate::shared::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";
-
-/// An example of `cluster.yaml` with the most common settings.
-pub const EXAMPLE_FILE: &str = "\
-cluster: demo
-nodes:
-  n1: 10.0.0.1:8081
-  n2: 10.0.0.2:8081
-  n3: {address: 10.0.0.3:8081, raft: 10.0.0.3:5001}
-data_dir: /var/lib/stegcluster/{id}
-solo_after: 5s
-log: {format: json, filter: info}
-timings:
-  probe_interval_ms: 25
-snapshots:
-  every_entries: 10000
-";
 
 /// Write man pages and shell completions to a directory
 #[derive(Debug, clap::Args)]
@@ -89,164 +70,59 @@ pub fn public_command() -> Command {
 /// Adds the man pages of `command` and its subcommands. `top` is the top-level subcommand that
 /// `command` belongs to.
 fn add_pages(command: &Command, top: Option<&str>, files: &mut GeneratedFiles) -> io::Result<()> {
-    // `Man` would leave out the text of a flag that only the long help has.
-    let man = Man::new(command.clone().mut_args(|arg| arg.hide_short_help(false)))
-        .title(display_name(command).to_uppercase())
+    let mut shown = command
+        .clone()
+        // `Man` would leave out the text of a flag that only the long help has.
+        .mut_args(|arg| arg.hide_short_help(false))
+        .after_long_help(closing_text(command, top));
+    if top == Some("serve") {
+        shown = shown
+            .override_usage("stegcluster serve [OPTIONS]")
+            .args(settings::all().map(key_as_flag));
+    }
+    let man = Man::new(shown)
+        .title(command.get_display_name().unwrap_or(NAME).to_uppercase())
         .source(format!("{NAME} {}", env!("CARGO_PKG_VERSION")))
         .manual("stegcluster manual");
-    files.push((format!("man/{}", man.get_filename()), page(command, &man, top)?));
+    let mut page = Vec::new();
+    man.render(&mut page)?;
+    files.push((format!("man/{}", man.get_filename()), page));
     for child in command.get_subcommands() {
         add_pages(child, top.or(Some(child.get_name())), files)?;
     }
     Ok(())
 }
 
-fn display_name(command: &Command) -> &str {
-    command.get_display_name().unwrap_or_else(|| command.get_name())
-}
-
-fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    man.render_title(&mut bytes)?;
-    man.render_name_section(&mut bytes)?;
-    man.render_synopsis_section(&mut bytes)?;
-    man.render_description_section(&mut bytes)?;
-    if command.get_arguments().any(|arg| !arg.is_hide_set()) {
-        man.render_options_section(&mut bytes)?;
+/// Returns the examples of `command`, and its exit codes.
+fn closing_text(command: &Command, top: Option<&str>) -> String {
+    let examples = command.get_after_long_help().or(command.get_after_help());
+    let mut text = examples.map(ToString::to_string).unwrap_or_default();
+    text += "\n\nExit status:";
+    for (code, meaning) in exit::codes(command, top.unwrap_or(NAME)) {
+        text += &format!("\n  {code:<3} {meaning}");
     }
-    if command.has_subcommands() {
-        man.render_subcommands_section(&mut bytes)?;
+    text
+}
+
+/// Returns an entry for the manual that shows `setting` as `--set KEY=<VALUE>`.
+fn key_as_flag(setting: &Arg) -> Arg {
+    let name = format!("set {}", setting.get_id());
+    let help = setting.get_long_help().or(setting.get_help());
+    let entry = Arg::new(name.clone())
+        .long(name)
+        .require_equals(true)
+        .value_name("VALUE")
+        .num_args(1)
+        .help(help.cloned().unwrap_or_default())
+        .help_heading("Keys of the config file");
+    match setting.get_env() {
+        Some(variable) => entry.env(variable.to_owned()),
+        None => entry,
     }
-    let mut rest = Roff::new();
-    examples(&mut rest, command);
-    exit_status(&mut rest, command, top);
-    if top == Some("serve") {
-        configuration(&mut rest);
-        node_files(&mut rest);
-    } else if top.is_none() || command.get_arguments().any(|arg| arg.get_id() == "servers") {
-        client_environment(&mut rest);
-    }
-    see_also(&mut rest, command, top);
-    rest.to_writer(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// Adds clap's "Examples:" text as a section.
-fn examples(roff: &mut Roff, command: &Command) {
-    let Some(after) = command.get_after_long_help().or(command.get_after_help()) else { return };
-    let after = after.to_string();
-    roff.control("SH", ["EXAMPLES"]);
-    verbatim(roff, after.lines().filter(|line| *line != "Examples:").map(str::trim_start));
-}
-
-fn verbatim<'a>(roff: &mut Roff, lines: impl Iterator<Item = &'a str>) {
-    roff.control("nf", []);
-    for line in lines {
-        roff.text([roman(line)]);
-    }
-    roff.control("fi", []);
-}
-
-fn item(roff: &mut Roff, head: impl Into<Inline>, text: &str) {
-    roff.control("TP", []);
-    roff.text([head.into()]);
-    roff.text([roman(text)]);
-}
-
-fn exit_status(roff: &mut Roff, command: &Command, top: Option<&str>) {
-    roff.control("SH", ["EXIT STATUS"]);
-    match top {
-        Some(top) => {
-            for (code, meaning) in exit::codes(command, top) {
-                item(roff, bold(code.to_string()), meaning);
-            }
-        }
-        None => {
-            roff.text([roman("0 is success, 1 a failure, 2 a usage error, and 3 a negative result. With 4, no node responds. \
-                 With 5, the nodes have no quorum. The page of each command has the details.")]);
-        }
-    }
-}
-
-fn configuration(roff: &mut Roff) {
-    roff.control("SH", ["CONFIGURATION"]);
-    roff.text([roman(
-        "Each setting can be a key of the file given with --config, and --set takes any key. Some \
-         settings also have a flag or an environment variable. Flags override environment variables, \
-         which override the file. Write keys with dots between levels. A switch is true or false. \
-         --print-config shows every value and its source.",
-    )]);
-    for setting in settings::all() {
-        roff.control("TP", []);
-        let mut names = vec![bold(setting.get_id().as_str())];
-        if let Some(variable) = setting.get_env() {
-            names.extend([roman(", "), bold(variable.to_string_lossy())]);
-        }
-        roff.text(names);
-        let help = setting.get_long_help().or(setting.get_help());
-        roff.text([roman(help.map(ToString::to_string).unwrap_or_default())]);
-    }
-    roff.text([roman("Example:")]);
-    verbatim(roff, EXAMPLE_FILE.lines());
-    roff.control("SH", ["ENVIRONMENT"]);
-    roff.text([roman("Other variables:")]);
-    item(roff, bold("STEGCLUSTER_CONFIG"), "The configuration file, if --config is not given.");
-    item(roff, bold("NO_COLOR"), "If it is set, the output has no colours.");
-}
-
-fn client_environment(roff: &mut Roff) {
-    roff.control("SH", ["ENVIRONMENT"]);
-    for (name, meaning) in [
-        (SERVERS_VARIABLE, "The value of --servers, unless --servers or --config is given."),
-        (
-            CONFIG_VARIABLE,
-            "The value of --config, unless a flag or STEGCLUSTER_SERVERS names the nodes.",
-        ),
-        ("STEGCLUSTER_CA", "The value of --ca."),
-        ("STEGCLUSTER_TOKEN_FILE", "The value of --token-file."),
-        (TOKEN_VARIABLE, "The token itself, if there is no token file."),
-    ] {
-        item(roff, bold(name), meaning);
-    }
-}
-
-fn node_files(roff: &mut Roff) {
-    roff.control("SH", ["FILES"]);
-    let remembered = "The nodes that have run here. XDG_STATE_HOME replaces ~/.local/state.";
-    item(roff, italic("~/.local/state/stegcluster"), remembered);
-    let data = "The default data directory; a further node uses node-ID beside it. XDG_DATA_HOME replaces \
-                ~/.local/share. It contains:";
-    item(roff, italic("~/.local/share/stegcluster/node"), data);
-    item(roff, italic(datadir::LOCK_FILE), "Locked while the node runs; holds its process id.");
-    let identity = "Format, node, cluster and Raft id. Shows that the directory belongs to a node.";
-    item(roff, italic(datadir::IDENTITY_FILE), identity);
-    let settings = "The restrictions that a restart keeps, and where the other members last were.";
-    item(roff, italic(datadir::SETTINGS_FILE), settings);
-    let store = format!("{}/", datadir::STORE_DIR);
-    item(roff, italic(store), "The database: Raft's log, votes, and the ledger.");
-}
-
-fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
-    let pages: Vec<String> = match top {
-        None => command.get_subcommands().map(|child| display_name(child).to_owned()).collect(),
-        Some(top) if display_name(command) == format!("{NAME}-{top}") => vec![NAME.to_owned()],
-        Some(top) => vec![NAME.to_owned(), format!("{NAME}-{top}")],
-    };
-    roff.control("SH", ["SEE ALSO"]);
-    let mut line = Vec::new();
-    for page in &pages {
-        if !line.is_empty() {
-            line.push(roman(", "));
-        }
-        line.extend([bold(page.as_str()), roman("(1)")]);
-    }
-    roff.text(line);
 }
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_config::Layer;
-
     use super::*;
 
     #[test]
@@ -269,11 +145,6 @@ mod tests {
             let text = String::from_utf8(bytes).unwrap();
             assert!(commit == "unknown" || !text.contains(commit), "{name}");
         }
-    }
-
-    #[test]
-    fn the_example_file_is_valid() {
-        Layer::from_yaml("example.yaml", EXAMPLE_FILE).unwrap();
     }
 
     /// Other users can see a command's arguments in the process list.

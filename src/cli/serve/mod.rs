@@ -52,6 +52,9 @@ pub struct ServeArgs {
     ])]
     local: Option<u8>,
     /// A cluster.yaml with any settings
+    ///
+    /// The default is the file in STEGCLUSTER_CONFIG. Flags override environment variables, which override
+    /// the file. A dot in a key separates the levels of the file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Set any key of cluster.yaml

@@ -77,12 +77,12 @@ fn read_token(path: &str) -> Result<Token, String> {
 }
 
 /// The environment variable that names the servers if no flag does.
-pub const SERVERS_VARIABLE: &str = "STEGCLUSTER_SERVERS";
+const SERVERS_VARIABLE: &str = "STEGCLUSTER_SERVERS";
 /// The environment variable that names the token file if no flag does. Clap does not read it, because it
 /// would open that file even if `--token-file` precedes the command.
 const TOKEN_FILE_VARIABLE: &str = "STEGCLUSTER_TOKEN_FILE";
 /// The environment variable that supplies the token if there is no token file.
-pub const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
+const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
 
 impl From<AuthArgs> for ServersArgs {
     fn from(auth: AuthArgs) -> Self {

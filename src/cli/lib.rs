@@ -21,7 +21,7 @@ mod status;
 
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{
     Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
@@ -141,7 +141,15 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         // A usage error, with exit code 2.
-        Err(error) if error.use_stderr() => error.exit(),
+        Err(error) if error.use_stderr() => {
+            // Clap would repeat an unexpected word, which may be a passphrase.
+            if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
+                && !word.starts_with(['-', '<'])
+            {
+                image::passphrase::check_no_value()?;
+            }
+            error.exit()
+        }
         Err(help) => {
             let text = help.render();
             let has_colour = console::colors_enabled();

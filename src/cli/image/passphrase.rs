@@ -53,12 +53,7 @@ impl PassphraseArgs {
         if !self.is_given() {
             return Ok(None);
         }
-        // The error must not repeat the word.
-        anyhow::ensure!(
-            !is_flag_followed_by_word(),
-            "the word after -p names no file. -p takes no value, because other users would see it; it \
-             asks for the passphrase"
-        );
+        check_no_value()?;
         anyhow::ensure!(
             terminal().is_ok(),
             "there is no terminal to ask on; use --passphrase-file"
@@ -71,6 +66,19 @@ impl PassphraseArgs {
         let is_terminal = |file: &Path| is_stdin(file) && io::stdin().is_terminal();
         self.passphrase_file.as_deref().filter(|file| !is_terminal(file))
     }
+}
+
+/// Checks that no passphrase follows `-p` on the command line.
+///
+/// # Errors
+/// One seems to. The error does not repeat it.
+pub fn check_no_value() -> Result<()> {
+    anyhow::ensure!(
+        !is_flag_followed_by_word(),
+        "the word after -p names no file. -p takes no value, because other users would see it; it \
+         asks for the passphrase"
+    );
+    Ok(())
 }
 
 /// Returns true if the argument after `-p` is no flag, and names no file.

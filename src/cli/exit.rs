@@ -27,7 +27,7 @@ pub const FAILED: Code = 1;
 /// Invalid flags or configuration. Clap uses the same code.
 pub const USAGE: Code = 2;
 /// The command did its work, and the result is negative: the cluster is degraded, nobody is named,
-/// or a target was missed.
+/// or requests have failed.
 pub const NEGATIVE: Code = 3;
 /// No node responded.
 pub const UNREACHABLE: Code = 4;

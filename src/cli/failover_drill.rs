@@ -59,7 +59,8 @@ const RESULTS: &str = "Result options";
 #[command(after_long_help = "Examples:
   stegcluster failover-drill --iterations 5
   stegcluster failover-drill --local 5 --faults all --report drill.html
-  stegcluster failover-drill --json | jq -e '.summary.lost == 0 and .summary.pause_ms.p99 < 250'
+  stegcluster failover-drill --json > drill.json &&
+      jq -e '.summary | .unmeasured == 0 and .pause_ms.p99 < 250' drill.json
   stegcluster failover-drill --clients 0 --iterations 100 --faults crash,freeze")]
 pub struct FailoverDrillArgs {
     #[command(flatten)]

@@ -153,7 +153,12 @@ impl<'a> Draft<'a> {
         // The connection closed because of the fault. But a silent leader was last heard before it.
         let noticed_ms =
             suspicion.map(|it| if it.is_refused { it.silent_since_ms } else { it.failed_ms });
-        let effects_ms = transfer.map(|it| it.sent_ms).into_iter().chain(noticed_ms);
+        // Half a round trip before its arrival, so that the old leader's clock does not matter.
+        let transferred_ms = transfer.map(|it| {
+            let round_trip_ms = (it.returned_ms - it.sent_ms) - (it.replied_ms - it.arrived_ms);
+            it.arrived_ms - round_trip_ms / 2.0
+        });
+        let effects_ms = transferred_ms.into_iter().chain(noticed_ms);
         let effect_ms = effects_ms.fold(election.began_ms, f64::min);
         // A leader that is isolated or frozen transfers nothing.
         let recorded = self.recorded_fault(election, effect_ms).filter(|it| {

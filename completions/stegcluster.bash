@@ -25,9 +25,6 @@ _stegcluster() {
             stegcluster,capacity)
                 cmd="stegcluster__subcmd__capacity"
                 ;;
-            stegcluster,certs)
-                cmd="stegcluster__subcmd__certs"
-                ;;
             stegcluster,embed)
                 cmd="stegcluster__subcmd__embed"
                 ;;
@@ -85,18 +82,6 @@ _stegcluster() {
             stegcluster__subcmd__backup,verify)
                 cmd="stegcluster__subcmd__backup__subcmd__verify"
                 ;;
-            stegcluster__subcmd__certs,cluster)
-                cmd="stegcluster__subcmd__certs__subcmd__cluster"
-                ;;
-            stegcluster__subcmd__certs,init)
-                cmd="stegcluster__subcmd__certs__subcmd__init"
-                ;;
-            stegcluster__subcmd__certs,node)
-                cmd="stegcluster__subcmd__certs__subcmd__node"
-                ;;
-            stegcluster__subcmd__certs,show)
-                cmd="stegcluster__subcmd__certs__subcmd__show"
-                ;;
             stegcluster__subcmd__keys,list)
                 cmd="stegcluster__subcmd__keys__subcmd__list"
                 ;;
@@ -105,9 +90,6 @@ _stegcluster() {
                 ;;
             stegcluster__subcmd__members,add)
                 cmd="stegcluster__subcmd__members__subcmd__add"
-                ;;
-            stegcluster__subcmd__members,form)
-                cmd="stegcluster__subcmd__members__subcmd__form"
                 ;;
             stegcluster__subcmd__members,invite)
                 cmd="stegcluster__subcmd__members__subcmd__invite"
@@ -131,7 +113,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup certs"
+            opts="-h -V --help --version serve status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -345,112 +327,6 @@ _stegcluster() {
         stegcluster__subcmd__capacity)
             opts="-h --encrypted --robust --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__certs)
-            opts="-h --json --help cluster init node show"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__certs__subcmd__cluster)
-            opts="-h --peers --dir --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --peers)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --dir)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__certs__subcmd__init)
-            opts="-h --dir --name --valid-for --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --dir)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --name)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --valid-for)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__certs__subcmd__node)
-            opts="-h --host --dir --out --valid-for --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --host)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --dir)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --out)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --valid-for)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__certs__subcmd__show)
-            opts="-h --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
@@ -785,7 +661,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members)
-            opts="-h --servers --config --token-file --ca --timeout --json --help invite add remove form"
+            opts="-h --servers --config --token-file --ca --timeout --json --help invite add remove"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -825,44 +701,6 @@ _stegcluster() {
                 return 0
             fi
             case "${prev}" in
-                --servers)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --config)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --timeout)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__members__subcmd__form)
-            opts="-h --without --servers --config --token-file --ca --timeout --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --without)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
                 --servers)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -1163,7 +1001,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --local --config --set --print-config --supervised --exit-with-parent --unannounced --temporary --id --listen --raft-listen --peers --init --join --invitation --data-dir --cover --solo-after --supervise --open --tokens --tls-dir --cluster-secret-file --allow-less-protection --memory-mib --log-format --log --timings --help"
+            opts="-h --local --config --set --print-config --supervised --exit-with-parent --unannounced --temporary --id --listen --raft-listen --peers --init --join --invitation --data-dir --cover --solo-after --timings --supervise --open --tokens --tls-dir --cluster-secret-file --allow-less-protection --memory-mib --log-format --log --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1217,6 +1055,10 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --timings)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --tokens)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -1238,10 +1080,6 @@ _stegcluster() {
                     return 0
                     ;;
                 --log)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --timings)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -45,7 +45,6 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d '
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show the ledger\'s records, or erase a name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N nodes on this machine' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l config -d 'A cluster.yaml with any settings' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l set -d 'Set any key of cluster.yaml' -r
@@ -58,40 +57,40 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invita
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms [default: lan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it changes' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see `stegcluster certs`)' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate each other by it' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Serve HTTPS to clients, with your certificate node.pem and its key node.key from this directory. They are reloaded when they change. If there is a ca.pem, commands on this machine trust it' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate each other by it [default: a random one, in the data directory]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or per-module levels such as info,stegcluster_cluster::raft=debug' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms [default: lan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print each setting and its source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l unannounced -d 'Set by `bench --local` and the drill, to exclude their nodes from local discovery'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by the command that deletes this node\'s data directory when it ends'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a cluster that others join by invitation'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a ledger, unless this node has one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace. By default only clients on the node\'s own machine may'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: certificates, a secret file, tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use this only once'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace, and use the admin token. By default only clients on the node\'s own machine may'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: HTTPS, a secret file, tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use this only once'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval -d 'With --watch: the time between two refreshes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l watch -d 'Keep showing the status until Ctrl-C is pressed'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l json -d 'Print JSON instead of the table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
 term\t''
 freeze\t''"
@@ -101,22 +100,21 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l servers -d 'Nodes that you trust, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "invite" -d 'Print the line with which a new machine joins'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "form" -d 'Bootstrap a new cluster without some of its configured nodes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "invite" -d 'Print the line with which a new machine joins'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l valid-for -d 'How long the invitations are valid' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l install -d 'Print lines for Linux machines that lack stegcluster'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l json -d 'Print JSON instead of text'
@@ -124,30 +122,22 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l without -d 'The nodes that will never start' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l servers -d 'Nodes that you trust, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log [default: the one that `serve` uses without flags]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l id -d 'The node\'s name. Needed only if the node had peers and its identity.json is corrupt' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a single-node cluster. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
@@ -159,13 +149,13 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node with the newest log]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l clients -l num-clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -l reqs-per-client -d 'Requests per client [default: 200, or as many as --duration allows]' -r
@@ -186,7 +176,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l h
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or one for each of --faults if those are more]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l faults -d 'The faults to cause, separated by commas, or all: crash, term, freeze, isolate, transfer' -r
@@ -227,7 +217,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for-file -d 'A list of recipients; `-` is standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its file name]' -r
@@ -242,7 +232,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l he
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The file that was marked, even with new keywords, or a directory of such files; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
@@ -253,7 +243,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l h
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "list" -d 'List records, newest first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
@@ -266,7 +256,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
@@ -274,7 +264,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print a line of JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -282,7 +272,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s y -l yes -d 'Do not ask. Needed without a terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -292,14 +282,14 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help'
@@ -309,7 +299,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum'
@@ -322,31 +312,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to decrypt the watermark keys, unless this cluster has the same secret, or `backup create` saved it beside the file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "cluster" -d 'Write one ready directory for each machine of a cluster'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "init" -d 'Create the cluster\'s CA'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "node" -d 'Issue a node certificate'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "show" -d 'Show the subject, hosts and validity of certificates'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l peers -d 'All nodes and their client addresses, as in serve --peers [default: the members of this machine\'s cluster]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l dir -d 'The directory to create, with the CA and one subdirectory for each node' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l dir -d 'The directory to create, with ca.pem and ca.key' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l name -d 'Cluster name to include in the CA\'s subject' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l valid-for -d 'How long the CA is valid, in whole days' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l host -d 'A host name or an IP address that clients use for this host; may be repeated' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l dir -d 'The directory with ca.pem and ca.key' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l out -d 'Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l valid-for -d 'How long the certificate is valid, in whole days' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help'

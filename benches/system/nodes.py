@@ -83,8 +83,7 @@ class Node:
             binary, "serve", f"--id={self.name}", f"--listen=127.0.0.1:{self.http_port}",
             f"--raft-listen=127.0.0.1:{self.raft_port}", f"--data-dir={self.data_dir}", *extra,
         ]
-        if peers:
-            command.append(f"--peers={peers}")
+        command.append(f"--peers={peers}" if peers else "--init")
         self.spawn(command)
 
     def spawn(self, command, cwd=None):

@@ -8,12 +8,11 @@ use stegcluster_api::admin::{MembersRequest, TransferRequest};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::bootstrap::message::{
-    AcceptRequest, Ballot, BootstrapConfig, HelloResponse, JoinRequest, JoinResponse, PaxosVote,
+    BootstrapConfig, HelloResponse, JoinRequest, JoinResponse,
 };
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig, VoteMessage};
-use stegcluster_platform::auth::CertNames;
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
 /// rest is the body. The body is read as every type of message.
@@ -32,15 +31,12 @@ pub fn message(input: &[u8]) {
     let member = LocalPeer::new("n1".parse().expect("a valid name"));
     member.join(ClusterUuid(uuid::Uuid::from_u128(7)), RaftId(1));
     let fresh = LocalPeer::new("n1".parse().expect("a valid name"));
-    let cert_names: CertNames = Some(["n2".parse().expect("a valid name")].into());
-    for (sender, cert_names) in [(&fresh, &None), (&member, &None), (&member, &cert_names)] {
-        match sender.read_envelope(&headers, cert_names) {
-            // A message must not be accepted from another cluster, or with a name that the
-            // certificate lacks.
+    for sender in [&fresh, &member] {
+        match sender.read_envelope(&headers) {
+            // A message must not be accepted from another cluster.
             Ok(envelope) => {
                 let both = envelope.cluster.zip(sender.cluster());
                 assert!(both.is_none_or(|(theirs, ours)| theirs == ours));
-                assert!(cert_names.as_ref().is_none_or(|names| names.contains(&envelope.from)));
             }
             Err(error) => assert!(!error.to_string().contains(char::is_control)),
         }
@@ -53,9 +49,6 @@ pub fn message(input: &[u8]) {
     round_trip::<Command>(body);
     round_trip::<Outcome>(body);
     round_trip::<HelloResponse>(body);
-    round_trip::<Ballot>(body);
-    round_trip::<AcceptRequest>(body);
-    round_trip::<PaxosVote>(body);
     round_trip::<BootstrapConfig>(body);
     round_trip::<JoinRequest>(body);
     round_trip::<JoinResponse>(body);

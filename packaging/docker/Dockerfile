@@ -20,4 +20,5 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", 
 ENTRYPOINT ["/stegcluster"]
 # Through a published port, even the host looks like a stranger. So the node is open, and the address in
 # `-p 127.0.0.1:8081:8081` decides who reaches it.
-CMD ["serve", "--listen", "0.0.0.0:8081", "--open", "--data-dir", "/data/node"]
+# --init begins a ledger if the volume has none.
+CMD ["serve", "--init", "--listen", "0.0.0.0:8081", "--open", "--data-dir", "/data/node"]

@@ -87,15 +87,3 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
           description: The node has not yet applied these committed entries; its disk is too slow for the load.
-      - alert: StegclusterCertificateExpiring
-        expr: stegcluster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
-          description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
-      - alert: StegclusterCertificateExpiring
-        expr: stegcluster_certificate_expiry_timestamp_seconds - time() < 2 * 86400
-        labels: {severity: critical}
-        annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 2 days, or has expired"
-          description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.

@@ -122,28 +122,6 @@ tests:
             exp_annotations:
               summary: n1 is 19900 entries behind
               description: The node has not yet applied these committed entries; its disk is too slow for the load.
-  - name: certificates expire in 1, 10 and 100 days
-    interval: 1m
-    input_series:
-      - {series: 'stegcluster_certificate_expiry_timestamp_seconds{instance="n1",certificate="node"}', values: "86400x5"}
-      - {series: 'stegcluster_certificate_expiry_timestamp_seconds{instance="n1",certificate="ca"}', values: "864000x5"}
-      - {series: 'stegcluster_certificate_expiry_timestamp_seconds{instance="n1",certificate="client"}', values: "8640000x5"}
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: StegclusterCertificateExpiring
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: n1, certificate: ca}
-            exp_annotations:
-              summary: The ca certificate of n1 expires within 14 days
-              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
-          - exp_labels: {severity: warning, instance: n1, certificate: node}
-            exp_annotations:
-              summary: The node certificate of n1 expires within 14 days
-              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
-          - exp_labels: {severity: critical, instance: n1, certificate: node}
-            exp_annotations:
-              summary: The node certificate of n1 expires within 2 days, or has expired
-              description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
   - name: n1 crashes eight times in a minute, fills its disk and has a wrong clock; n2 restarts once
     interval: 5s
     input_series:

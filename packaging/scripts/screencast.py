@@ -98,7 +98,8 @@ def running_node(binary):
     with tempfile.TemporaryDirectory() as directory:
         node = Node(binary, pathlib.Path(directory))
         shutil.copy(PHOTO, node.directory / "photo.jpg")
-        command = [binary, "serve", "--listen", node.address, "--raft-listen", free_address(), "--data-dir", "data"]
+        addresses = ["--listen", node.address, "--raft-listen", free_address()]
+        command = [binary, "serve", "--init", *addresses, "--data-dir", "data"]
         # The node must not become the cluster that the user's commands remember.
         env = os.environ | {"HOME": directory, "XDG_STATE_HOME": directory}
         with subprocess.Popen(command, cwd=directory, env=env, stderr=subprocess.DEVNULL) as process:

@@ -2,7 +2,8 @@
 #
 #   systemctl enable --now stegcluster@n1      # on the machine of n1
 #
-# With a single node, no other settings are needed. For three machines, list all three here:
+# `init` begins a ledger with a single node, on 127.0.0.1:8081. Delete that line after the first start, so
+# that lost data never begins a new ledger. For three machines, replace it by this list before the first start:
 #
 # nodes:
 #   n1: 10.0.0.1:8081
@@ -13,6 +14,5 @@
 # cluster.
 # stegcluster-serve(1) explains every setting.
 cluster: stegcluster
-nodes:
-  n1: 127.0.0.1:8081
+init: true
 data_dir: /var/lib/stegcluster/{id}

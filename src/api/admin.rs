@@ -1,6 +1,6 @@
 //! The request and response bodies of the admin routes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, display_as_json};
@@ -147,14 +147,6 @@ pub struct InviteRequest {
     /// cannot offer that file, it makes no invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program_sha256: Option<Digest>,
-}
-
-/// Body of `POST /admin/form`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FormClusterRequest {
-    /// Configured nodes that will never start and never belonged to a cluster.
-    pub without: BTreeSet<NodeName>,
 }
 
 /// Response to `POST /admin/backup/restore`.

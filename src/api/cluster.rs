@@ -231,8 +231,7 @@ pub struct NodeStatus {
     #[schema(required)]
     pub fsync_p99_ms: Option<f64>,
     /// Age in milliseconds of the node's oldest unfinished write to the Raft log, if there is one.
-    /// A leader transfers leadership at `timings.fsync_transfer_ms`, and any node exits at
-    /// `timings.fsync_exit_ms`.
+    /// A leader transfers leadership at 500 ms, and any node exits at 10 s. The preset `wan` doubles both.
     #[schema(required)]
     pub write_age_ms: Option<f64>,
     /// The node's self-reported health. Null before the first contact.
@@ -251,10 +250,6 @@ pub struct NodeStatus {
     /// the same hash.
     #[schema(required)]
     pub ledger_head: Option<Digest>,
-    /// Only with certificates: the fingerprint of the node's secret, if it has one. Without
-    /// certificates, nodes with different secrets cannot connect at all.
-    #[schema(required)]
-    pub secret_fingerprint: Option<String>,
     /// The fingerprint of the secret that is about to replace the node's secret. The node accepts
     /// both.
     #[schema(required)]
@@ -298,18 +293,18 @@ pub enum NodeCondition {
     #[default]
     #[serde(rename = "healthy")]
     Healthy,
-    /// A disk write exceeded `timings.fsync_transfer_ms`. If this node is the leader, it transfers
+    /// A disk write exceeded 500 ms, or 1 s with the preset `wan`. If this node is the leader, it transfers
     /// leadership.
     #[serde(rename = "slow disk")]
     SlowDisk,
-    /// A disk write has been pending for more than twice `timings.fsync_transfer_ms`. Requests that
+    /// A disk write has been pending for twice as long. Requests that
     /// need the disk should go to other nodes.
     #[serde(rename = "stuck disk")]
     StuckDisk,
     /// The disk is full or almost full: other nodes should take over as much work as they can.
     #[serde(rename = "full disk")]
     FullDisk,
-    /// The node leads, but no quorum has acknowledged it for `timings.election_timeout_max_ms`.
+    /// The node leads, but no quorum has acknowledged it for the longest election timeout.
     #[serde(rename = "no quorum")]
     NoQuorum,
     /// The voter responds, but the leader's entries do not reach it or are not acknowledged.
@@ -489,37 +484,20 @@ impl NodeStatus {
     }
 }
 
-/// Groups the responding `nodes` by a fingerprint. Each group reads "FINGERPRINT on n1, n2".
-fn fingerprint_groups<'a>(
-    nodes: impl IntoIterator<Item = &'a NodeStatus>,
-    fingerprint: fn(&NodeStatus) -> Option<&str>,
-) -> Vec<String> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for node in nodes.into_iter().filter(|node| node.responds) {
-        groups.entry(fingerprint(node).unwrap_or("none")).or_default().push(node.id.as_str());
-    }
-    groups.iter().map(|(secret, nodes)| format!("{secret} on {}", nodes.join(", "))).collect()
-}
-
 /// Returns a warning while a responding node accepts both an old and a new secret.
 pub fn secret_replacement(nodes: &[NodeStatus]) -> Option<String> {
     nodes.iter().any(|node| node.responds && node.new_secret_fingerprint.is_some()).then(|| {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for node in nodes.iter().filter(|node| node.responds) {
+            let fingerprint = node.new_secret_fingerprint.as_deref().unwrap_or("none");
+            groups.entry(fingerprint).or_default().push(node.id.as_str());
+        }
+        let describe =
+            |(secret, nodes): (&str, Vec<&str>)| format!("{secret} on {}", nodes.join(", "));
         format!(
             "the old secret still works (new secret: {}); once every node has the same new \
              secret, rename its file to that of the old one on each node",
-            fingerprint_groups(nodes, |node| node.new_secret_fingerprint.as_deref()).join("; ")
-        )
-    })
-}
-
-/// Returns a warning if the responding `nodes` do not all have the same secret.
-pub fn secret_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
-    let groups = fingerprint_groups(nodes, |node| node.secret_fingerprint.as_deref());
-    (groups.len() > 1).then(|| {
-        format!(
-            "the nodes have different secrets ({}), so one secret does not open all backups; \
-             restart them with the same --cluster-secret-file",
-            groups.join("; ")
+            groups.into_iter().map(describe).collect::<Vec<_>>().join("; ")
         )
     })
 }

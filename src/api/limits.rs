@@ -225,10 +225,6 @@ pub const SEARCH_BYTES_MAX: usize = 256;
 pub const CODEC_THREADS_MAX: usize = 1024;
 /// Upper bound of the configurable cover cache size: 1 TiB.
 pub const COVER_CACHE_MIB_MAX: u64 = 1024 * 1024;
-/// Upper bound of each timing setting: one hour. Ensures that sums of intervals cannot overflow.
-pub const TIMING_MS_MAX: u64 = 3_600_000;
-/// Upper bound of the configurable number of missed probes before a leader is declared dead.
-pub const PROBE_MISSES_MAX: u32 = 1000;
 /// Maximum length of a cluster name, in characters.
 pub const CLUSTER_NAME_MAX: usize = 64;
 /// Maximum size of one line of a backup, and of a request that restores records or keys (HTTP 413).

@@ -33,7 +33,7 @@ pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, stop the node, and se
     `stegcluster start-over --data-dir DIR`";
 
 /// How a member comes back after its data became unusable.
-pub const REJOIN_ADVICE: &str = "move the data directory away. A node with certificates or a secret \
+pub const REJOIN_ADVICE: &str = "move the data directory away. A node with a secret \
     file then rejoins when it starts. Start any other node with the line that `stegcluster members invite \
     NAME` prints on a member for its name";
 

@@ -37,7 +37,7 @@ pub const NO_QUORUM: Code = 5;
 /// Ctrl-C or another signal ended the command. A shell uses the same code for SIGINT.
 pub const INTERRUPTED: Code = 130;
 
-/// `serve`: a disk write exceeded `fsync_exit_ms`.
+/// `serve`: a disk write hung.
 pub const DISK_STUCK: Code = 5;
 
 /// `serve`: a drill stopped the node with `/admin/faults`. The supervisor should restart it.
@@ -166,7 +166,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (OK, "stopped on request"),
             (FAILED, "stopped by an error"),
             (USAGE, "could not start"),
-            (DISK_STUCK, "a write to the disk took longer than timings.fsync_exit_ms"),
+            (DISK_STUCK, "a write to the disk hung for 10 s, or for 20 s with --timings wan"),
             (RESTART, "stopped by a drill, and should be started again"),
             (REMOVED, "this node was removed or replaced, or a running member has its name"),
             (CORRUPT, "the node's data is corrupt, and a restart does not help"),
@@ -217,7 +217,6 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (OK, "the backup is complete, is unchanged, or was restored in full"),
             (FAILED, "it is incomplete, changed or unreadable, or a record was not restored"),
         ],
-        "certs" => &[(FAILED, "a file exists already, or could not be read or written")],
         _ => &[],
     }
 }

@@ -29,7 +29,7 @@ use clap::{
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
-use self::admin::{certs, healthcheck, members, recover, start_over, transfer_leader};
+use self::admin::{healthcheck, members, recover, start_over, transfer_leader};
 use self::image::{capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
 use self::shared::servers::ServersArgs;
@@ -48,7 +48,7 @@ use self::shared::{destination, help, interrupt, output, process};
     version,
     max_term_width = 80,
     after_help = "Examples:
-  stegcluster serve
+  stegcluster serve --init
   stegcluster mark photo.jpg --for press --for legal
   stegcluster failover-drill --local 3 --iterations 5"
 )]
@@ -79,7 +79,6 @@ enum Command {
     Records(records::RecordsArgs),
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
-    Certs(certs::CertsArgs),
 }
 
 // Internal commands, omitted from help, man pages and completions. This is not a doc comment,
@@ -254,7 +253,6 @@ impl Command {
             Self::Records(args) => records::run(args),
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),
-            Self::Certs(args) => certs::run(&args),
         }
     }
 }

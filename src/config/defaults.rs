@@ -1,7 +1,6 @@
 //! Gives each unset setting its default. Some defaults depend on this machine or on another setting. Begin
 //! with [`add`].
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use stegcluster_api::limits;
@@ -10,7 +9,7 @@ use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 use crate::error::Result;
 use crate::layer::Layer;
 use crate::settings::{self, Settings, SnapshotConfig};
-use crate::timings::{TimingPreset, Timings};
+use crate::timings::TimingPreset;
 use crate::values::format_duration_or_never;
 
 /// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
@@ -38,14 +37,9 @@ pub fn add(layer: &mut Layer) -> Result<()> {
 
     let preset = layer.parse_or("timings.preset", TimingPreset::default())?;
     layer.set_default("solo_after", format_duration_or_never(Some(preset.solo_after())));
-    let mut timings = preset.timings();
-    // A short election timeout needs a shorter heartbeat interval.
-    let election_ms =
-        layer.parse_or("timings.election_timeout_min_ms", timings.election_timeout_min_ms)?;
-    timings.heartbeat_interval_ms = timings.heartbeat_interval_ms.min(election_ms / 4).max(1);
-    for (key, value) in section_values(timings, SnapshotConfig::default()) {
-        layer.set_default(key, value);
-    }
+    let snapshots = SnapshotConfig::default();
+    layer.set_default("snapshots.every_entries", snapshots.every_entries);
+    layer.set_default("snapshots.keep_entries", snapshots.keep_entries);
 
     for setting in settings::all() {
         let key = setting.get_id().as_str();
@@ -63,16 +57,6 @@ impl Default for Settings {
         let mut layer = Layer::default();
         add(&mut layer).and_then(|()| layer.parse()).expect("the defaults are valid")
     }
-}
-
-/// Returns the text of each setting in these sections, by its key.
-fn section_values(timings: Timings, snapshots: SnapshotConfig) -> BTreeMap<&'static str, String> {
-    let sections = serde_json::json!({"timings": timings, "snapshots": snapshots});
-    let entry = |key: &'static str| {
-        let (section, name) = key.split_once('.')?;
-        Some((key, sections[section].get(name)?.to_string().replace('"', "")))
-    };
-    settings::all().filter_map(|setting| entry(setting.get_id().as_str())).collect()
 }
 
 /// Returns the default number of codec threads: one per core. They run at low priority, so they do

@@ -1,148 +1,45 @@
-//! Chooses the node's data directory. Begin with `choose`, which is pure and has all the rules.
+//! Chooses the node's data directory, and refuses flags that do not fit the member in it. Begin with
+//! `NodeSettings::choose_dir`.
 //!
-//! With `--data-dir`, a node uses that directory, and looks at no other. Without it, a machine has one
-//! ledger, and begins no second one until `start-over`. The working directory never supplies a node.
+//! Only the flags and the data directories decide. What the machine remembers only improves the advice.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
-use stegcluster_api::machine::{OUTDATED, invite_advice, is_loopback_host, outdated_advice};
-use stegcluster_platform::auth::Invitation;
+use stegcluster_api::machine::invite_advice;
 use stegcluster_platform::executable::shell_word;
 
-use crate::datadir::{DURABLE_SEQ_FILE, DataDir, LIST_PARENT, SECRET_FILE};
+use crate::datadir::{DURABLE_SEQ_FILE, DataDir};
 use crate::error::{ConfigError, Mismatch, Result};
 use crate::layer::Layer;
-use crate::nodes::{Machine, NodeList};
-use crate::saved::{ClusterExtent, SavedSettings, is_sole_founder};
+use crate::nodes::{Machine, NodeList, PeerConfig};
+use crate::saved::{SavedMember, SavedSettings, is_sole_founder};
 use crate::settings::NodeSettings;
-use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs, data_dirs_in};
+use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, LocalNode, UserDirs, data_dirs_in};
 
 const ID_DEFAULT: &str = "n1";
 /// The parent of the default data directories, as the settings show it without a home directory.
 const UNKNOWN_PARENT: &str = "~/.local/share/stegcluster";
+/// What to do if a command under `sudo` finds no node.
+pub const SUDO_ADVICE: &str = "Leave out sudo, which hides the nodes in your own home directory";
 
 /// The node's name and its data directory.
 pub(super) struct DataDirChoice {
     pub id: NodeName,
     pub dir: PathBuf,
-    /// False if the node may only join the cluster that this machine is in.
-    pub may_found: bool,
 }
 
-/// A member of a cluster that this machine has, or remembers.
-#[derive(Debug, Clone)]
-struct KnownNode {
+/// The member in a data directory. A field is `None` if its file cannot be read; the node reports that
+/// when it starts.
+struct StoredMember {
     dir: PathBuf,
-    state: DataState,
-    /// `None` if the files cannot be read. The node reports that when it starts.
     name: Option<NodeName>,
     cluster: Option<ClusterUuid>,
-    /// `None` if it is unknown.
-    extent: Option<ClusterExtent>,
-    has_peers: bool,
+    saved: Option<SavedMember>,
 }
 
-/// What has become of the data of a [`KnownNode`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DataState {
-    /// It is in a default data directory.
-    Present,
-    /// It is in a default data directory, but is a copy from before the node had peers.
-    Outdated,
-    /// Only `--data-dir` reaches it.
-    Elsewhere,
-    Lost,
-}
-
-/// What the settings of one start say about its node.
-struct StartRequest {
-    id: Option<NodeName>,
-    /// The nodes of the node list, and this one.
-    list: Option<ClusterExtent>,
-    /// True if the list has other nodes, and all are on loopback.
-    is_on_loopback: bool,
-    /// The other nodes that the list places on this node's machine.
-    neighbours: BTreeSet<NodeName>,
-    invitation: Option<Invitation>,
-    /// True if the node has the secret or a certificate, and an address at which to present it.
-    has_credential: bool,
-}
-
-/// What a start without `--data-dir` does.
-enum Decision<'a> {
-    Start(&'a KnownNode),
-    /// A new node begins a cluster, forms one from its list, or joins one.
-    Create,
-    /// A new node joins the cluster that this machine is in.
-    Join,
-    /// The flags are for another cluster than the one that this machine is in.
-    RefuseOtherCluster,
-    /// The flags select no node that can start.
-    RefuseNoMatch,
-}
-
-/// Decides what `request` does on a machine with these `nodes`. The first rule that applies wins.
-fn choose<'a>(request: &StartRequest, nodes: &'a [KnownNode]) -> Decision<'a> {
-    if nodes.is_empty() {
-        return Decision::Create;
-    }
-    if nodes.iter().all(|node| request.is_for_other_cluster(node)) {
-        return Decision::RefuseOtherCluster;
-    }
-    let is_wanted = |node: &&KnownNode| match (&request.id, &node.name) {
-        (Some(id), Some(name)) => id == name,
-        (Some(_), None) => nodes.iter().all(|other| other.name != request.id),
-        (None, _) => true,
-    };
-    let wanted = |state| nodes.iter().filter(is_wanted).filter(move |node| node.state == state);
-    match wanted(DataState::Present).at_most_one() {
-        Ok(Some(node)) if !request.has_foreign_list(node) => return Decision::Start(node),
-        Ok(Some(_)) | Err(_) => return Decision::RefuseNoMatch,
-        Ok(None) => {}
-    }
-    // A new node must not take the name from data that still exists.
-    if wanted(DataState::Elsewhere).chain(wanted(DataState::Outdated)).next().is_some() {
-        return Decision::RefuseNoMatch;
-    }
-    // No cluster forms from a list that has a member, so this begins no ledger.
-    let is_neighbour = |node: &KnownNode| {
-        node.state == DataState::Present
-            && node.name.as_ref().is_some_and(|name| request.neighbours.contains(name))
-    };
-    if nodes.iter().any(is_neighbour) && wanted(DataState::Lost).next().is_none() {
-        Decision::Create
-    } else if request.invitation.is_some() || request.has_credential {
-        Decision::Join
-    } else {
-        Decision::RefuseNoMatch
-    }
-}
-
-impl StartRequest {
-    fn is_for_other_cluster(&self, node: &KnownNode) -> bool {
-        match (&self.invitation, node.cluster) {
-            (Some(invitation), Some(cluster)) => !invitation.is_for(cluster),
-            _ => self.has_foreign_list(node),
-        }
-    }
-
-    /// Returns true if the cluster of `node` has only run on this machine, and the list has other
-    /// machines or nodes. Also returns true if the cluster has several machines, and the list is on loopback.
-    fn has_foreign_list(&self, node: &KnownNode) -> bool {
-        let (Some(list), Some(cluster)) = (&self.list, &node.extent) else { return false };
-        if cluster.spans_machines {
-            self.is_on_loopback
-        } else {
-            list.spans_machines || !list.names.is_subset(&cluster.names)
-        }
-    }
-}
-
-impl KnownNode {
+impl StoredMember {
     /// Returns the member in `dir`. A directory that never formed a cluster has none.
     fn read(dir: PathBuf) -> Option<Self> {
         let identity = match DataDir::peek(&dir) {
@@ -150,171 +47,92 @@ impl KnownNode {
             Ok(None) if !dir.join(DURABLE_SEQ_FILE).exists() => return None,
             peeked => peeked.ok().flatten(),
         };
-        let mut node = Self {
-            state: if DataDir::is_outdated(&dir) {
-                DataState::Outdated
-            } else {
-                DataState::Present
-            },
+        let saved = SavedSettings::load(&dir).unwrap_or_default().member;
+        Some(Self {
             cluster: identity.as_ref().and_then(|it| it.cluster_uuid),
-            name: identity.map(|it| it.node),
-            extent: None,
-            has_peers: true,
+            name: identity.map(|it| it.node).or_else(|| Some(saved.as_ref()?.id.clone())),
+            saved,
             dir,
+        })
+    }
+
+    fn name(&self) -> &str {
+        self.name.as_ref().map_or("NAME", NodeName::as_str)
+    }
+
+    /// Returns true if this node has never had a peer.
+    fn is_single(&self) -> bool {
+        let is_alone = match &self.saved {
+            Some(saved) => saved.members.is_empty() && saved.extent().names.len() == 1,
+            None => is_sole_founder(&self.dir) == Some(true),
         };
-        match SavedSettings::load(&node.dir).map(|settings| settings.member) {
-            Ok(Some(member)) => {
-                node.extent = Some(member.extent());
-                node.has_peers = !member.members.is_empty();
-                node.name.get_or_insert(member.id);
-            }
-            Ok(None) if is_sole_founder(&node.dir) == Some(true) => {
-                node.extent = node.name.as_ref().map(|name| ClusterExtent::of(name, None, &[]));
-                node.has_peers = false;
-            }
-            Ok(None) | Err(_) => {}
-        }
-        Some(node)
+        is_alone && !DataDir::is_outdated(&self.dir)
     }
 
-    /// Returns true if the node is present, and its cluster has only run on this machine.
-    fn is_local_default(&self) -> bool {
-        self.state == DataState::Present
-            && self.extent.as_ref().is_some_and(|it| !it.spans_machines)
-    }
-
-    /// Says how to run this node again. `needs_id` is true if several nodes are present.
-    fn advice(&self, needs_id: bool) -> String {
-        let name = self.name.as_ref().map_or("NAME", NodeName::as_str);
-        let dir = shell_word(&self.dir.to_string_lossy());
-        let start = |flags| format!("To start {name}, run `stegcluster serve{flags}`");
-        match self.state {
-            DataState::Present if needs_id => start(format!(" --id {name}")),
-            DataState::Present => start(String::new()),
-            // Version 0.4.0 has not saved its list.
-            DataState::Elsewhere if self.extent.is_none() => {
-                format!(
-                    "To start {name}, add --data-dir {dir} to its usual command with --peers or --config"
-                )
-            }
-            DataState::Elsewhere => start(format!(" --data-dir {dir}")),
-            DataState::Outdated => {
-                format!("The data of {name} {OUTDATED}. {}", outdated_advice(name, &dir))
-            }
-            DataState::Lost if self.has_peers => format!(
-                "The data of {name} is gone from {dir}. To bring it back, {}. If the other members \
-                 are no majority, only `stegcluster recover` on one of them helps. If all are lost, run \
-                 `stegcluster start-over`, and restore a backup",
-                invite_advice(name)
-            ),
-            DataState::Lost => format!(
-                "The data of {name} is gone from {dir}. Put it back, or run `stegcluster start-over` \
-                 and restore a backup"
-            ),
-        }
+    fn data_dir_flag(&self) -> String {
+        format!(" --data-dir {}", shell_word(&self.dir.to_string_lossy()))
     }
 }
 
-/// Returns the members in the user's default data directories, and the others that the machine remembers.
-fn known_nodes(user: &UserDirs) -> Vec<KnownNode> {
-    let mut nodes = user.data_dirs().into_iter().filter_map(KnownNode::read).collect_vec();
-    for (_, remembered) in user.remembered() {
-        let Some(membership) = remembered.membership.clone() else { continue };
-        let name = Some(membership.id.clone());
-        let cluster = Some(membership.cluster);
-        let has_peers = !remembered.peers.is_empty();
-        let is_same = |node: &KnownNode| node.cluster == cluster && node.name == name;
-        if let Some(node) = nodes.iter_mut().find(|it| is_same(it) || remembered.is_in(&it.dir)) {
-            if is_same(node) && has_peers && !node.has_peers {
-                node.state = DataState::Outdated;
-            }
-        } else if let Some(node) = KnownNode::read(remembered.data_dir.clone()) {
-            if remembered.has_network_peers() {
-                // Plain `serve` must not start an earlier trial in the place of this member.
-                for trial in nodes.iter_mut().filter(|it| it.is_local_default()) {
-                    trial.state = DataState::Elsewhere;
-                }
-            }
-            let state =
-                if node.state == DataState::Present { DataState::Elsewhere } else { node.state };
-            nodes.push(KnownNode { state, name, ..node });
-        } else if !remembered.is_discarded() {
-            let spans_machines = remembered.has_network_peers();
-            let extent = Some(ClusterExtent { names: [membership.id].into(), spans_machines });
-            let dir = remembered.data_dir;
-            nodes.push(KnownNode { dir, state: DataState::Lost, name, cluster, extent, has_peers });
-        }
-    }
-    nodes
+fn default_members(user: &UserDirs) -> Vec<StoredMember> {
+    user.data_dirs().into_iter().filter_map(StoredMember::read).collect()
+}
+
+/// Returns true if `dir` has a member of a cluster, even an unreadable one. Blocks on the disk.
+pub(super) fn has_member(dir: &Path) -> bool {
+    StoredMember::read(dir.to_owned()).is_some()
 }
 
 /// Returns this user's default data directories that have a member. Blocks on the disk.
 pub fn member_dirs() -> Vec<PathBuf> {
-    let dirs = UserDirs::of_this_process().data_dirs();
-    dirs.into_iter().filter_map(KnownNode::read).map(|node| node.dir).collect()
+    default_members(&UserDirs::of_this_process()).into_iter().map(|member| member.dir).collect()
 }
 
-/// Returns true if this user has a member, or remembers one. Blocks on the disk.
-pub fn has_known_node() -> bool {
-    !known_nodes(&UserDirs::of_this_process()).is_empty()
-}
-
-fn advice_for(nodes: &[KnownNode]) -> String {
-    let needs_id = nodes.iter().filter(|node| node.state == DataState::Present).count() > 1;
-    nodes.iter().map(|node| node.advice(needs_id)).join(". ")
-}
-
-/// Returns the sentences that say how to start this user's nodes, without the last full stop. Blocks on
-/// the disk.
-pub fn start_advice() -> String {
-    let user = UserDirs::of_this_process();
-    match &known_nodes(&user)[..] {
-        [] if user.remembered().iter().any(|(_, node)| node.membership.is_none()) => format!(
-            "This machine has not joined its cluster yet. Repeat its command with --id and --peers. If the \
-             cluster has formed, {}",
-            invite_advice("NAME")
-        ),
-        [] => "To start a node, run `stegcluster serve`, with --id and --peers for a node list, or with \
-               --local 3 for a trial on this machine"
-            .to_owned(),
-        nodes @ [_, _, ..] if nodes.iter().all(|node| node.state == DataState::Present) => format!(
-            "To start your nodes, run `stegcluster serve --id NAME` for each of {}",
-            nodes.iter().filter_map(|node| node.name.as_ref()).join(", ")
-        ),
-        nodes => advice_for(nodes),
-    }
-}
-
-/// Fails if version 0.4.0 may have used a ledger in `./data` for this start.
-fn reject_working_dir(
-    user: &UserDirs,
-    request: &StartRequest,
-    id: &NodeName,
-    decision: &Decision<'_>,
-) -> Result<()> {
-    let is_meant = |node: &KnownNode| match decision {
-        // Version 0.4.0 may have made the default data directory a link to it.
-        Decision::Start(own) if own.dir.canonicalize().ok() == node.dir.canonicalize().ok() => {
-            false
+/// Returns the sentence that says how to start the members of `user`, without its full stop, or `None` if
+/// there is none. Blocks on the disk.
+pub fn start_advice(user: &UserDirs) -> Option<String> {
+    let members = default_members(user);
+    let remembered = user.remembered().into_iter().map(|(_, node)| node).collect_vec();
+    let latest = remembered.iter().find_map(|node| StoredMember::read(node.data_dir.clone()));
+    Some(match (latest, &members[..]) {
+        (Some(latest), _) if members.iter().all(|member| member.dir != latest.dir) => {
+            format!("To start {}, run `stegcluster serve{}`", latest.name(), latest.data_dir_flag())
         }
-        _ if request.list.is_some() => node.dir.ends_with(id.as_str()),
-        Decision::Start(_) | Decision::RefuseNoMatch | Decision::RefuseOtherCluster => false,
-        Decision::Create | Decision::Join => !request.is_for_other_cluster(node),
-    };
-    let dirs = user.working.iter().flat_map(|dir| data_dirs_in(&dir.join(LIST_PARENT), ""));
-    let Some(node) = dirs.filter_map(KnownNode::read).find(is_meant) else { return Ok(()) };
-    let dir = shell_word(&node.dir.to_string_lossy());
-    Err(ConfigError::Refused(format!(
-        "{dir} has a node, but stegcluster no longer takes one from the working directory. If it is \
-         yours, add --data-dir {dir} to this command. Otherwise change to another directory, or run \
-         `stegcluster start-over --data-dir {dir}`"
-    )))
+        (_, []) => {
+            let name = remembered.into_iter().find(LocalNode::has_network_peers)?.membership?.id;
+            format!(
+                "The data of {name} is gone; to bring it back, {}",
+                invite_advice(name.as_str())
+            )
+        }
+        (_, [only]) => format!("To start {}, run `stegcluster serve`", only.name()),
+        (_, several) => format!(
+            "To start your nodes, run `stegcluster serve --id NAME` for each of {}",
+            several.iter().map(StoredMember::name).join(", ")
+        ),
+    })
 }
 
-/// Returns true if a node in `dir` has a certificate or a secret.
-pub(super) fn has_credential(layer: &Layer, dir: &Path) -> bool {
-    let keys = ["tls.dir", "tls.cert", "secret_file"];
-    keys.iter().any(|key| layer.has(key)) || dir.join(SECRET_FILE).exists()
+/// Returns the error of a start that finds no member in `dir`, and does not say how to begin.
+pub(super) fn no_member(dir: &Path, user: &UserDirs) -> ConfigError {
+    let advice = if user.is_sudo {
+        SUDO_ADVICE.to_owned()
+    } else {
+        start_advice(user).unwrap_or_else(|| {
+            "If its cluster has not formed yet, repeat your line with --peers; a former member needs a \
+             line from `stegcluster members invite NAME`"
+                .to_owned()
+        })
+    };
+    let is_default = dir.parent() == user.nodes.as_deref();
+    let flag = if is_default { "" } else { ", with the same --data-dir" };
+    ConfigError::Refused(format!(
+        "{} has no node. {advice}. To begin, run one of these{flag}:\n  \
+         stegcluster serve --local 3   # a trial with three nodes on this machine\n  \
+         stegcluster serve --init      # a single node with a new ledger\n  \
+         stegcluster serve --id n1 --peers n1=HOST,n2=HOST,n3=HOST   # on each machine, with its own --id",
+        dir.display()
+    ))
 }
 
 impl NodeSettings {
@@ -324,55 +142,104 @@ impl NodeSettings {
     /// A setting is invalid, or [`ConfigError::Refused`].
     pub(super) fn choose_dir(&self, layer: &Layer, user: &UserDirs) -> Result<DataDirChoice> {
         if let Some(given) = &self.data_dir {
-            return self.given_dir(&given.to_string_lossy()).map_err(|it| layer.locate(it));
+            let choice = self.given_dir(given).map_err(|it| layer.locate(it))?;
+            if let Some(member) = StoredMember::read(choice.dir.clone()) {
+                self.check_cluster(&member, &choice.id)?;
+            }
+            return Ok(choice);
         }
-        let nodes = known_nodes(user);
-        let sole_name = nodes.iter().exactly_one().ok().and_then(|node| node.name.clone());
-        let id = self.node_name(sole_name);
-        let mut request = self.start_request(&id);
+        let members = default_members(user);
+        let own = match (&self.id, &members[..]) {
+            (None, [only]) => Some(only),
+            (None, _) => None,
+            (Some(_), _) => {
+                let named = members.iter().find(|member| member.name == self.id);
+                named.or_else(|| members.iter().find(|member| member.name.is_none()))
+            }
+        };
+        let id = self.node_name(own.and_then(|member| member.name.clone()));
+        if let Some(member) = own.or(members.first()) {
+            self.check_cluster(member, &id)?;
+        }
+        if let Some(member) = own {
+            return Ok(DataDirChoice { id, dir: member.dir.clone() });
+        }
 
+        // A further node may only join those on this machine. No cluster forms from a list with a member.
+        let neighbours = self.neighbours(&id);
+        let is_neighbour =
+            |member: &StoredMember| member.name.as_ref().is_some_and(|it| neighbours.contains(it));
+        let joins = self.id.is_some() && (self.join.is_some() || members.iter().any(is_neighbour));
+        if !members.is_empty() && !joins {
+            return Err(ConfigError::Refused(format!(
+                "this machine already has {}. {}. To give that cluster up instead, run `stegcluster \
+                 start-over`",
+                members.iter().map(StoredMember::name).join(", "),
+                start_advice(&UserDirs { state: None, ..user.clone() }).unwrap_or_default()
+            )));
+        }
         // The list decides which node is the first, so that nodes that start together need no lock.
         let parent = user.nodes.as_deref().unwrap_or(Path::new(UNKNOWN_PARENT));
         let first = parent.join(FIRST_NODE_DIR);
-        let is_first = request.neighbours.iter().all(|neighbour| id < *neighbour)
-            && KnownNode::read(first.clone()).is_none();
-        let new_dir =
-            if is_first { first } else { parent.join(format!("{FURTHER_NODE_PREFIX}{id}")) };
-        let has_contacts =
-            request.list.as_ref().is_some_and(|list| list.names.len() > 1) || self.join.is_some();
-        request.has_credential = has_contacts && has_credential(layer, &new_dir);
-
-        let decision = choose(&request, &nodes);
-        reject_working_dir(user, &request, &id, &decision)?;
-        match decision {
-            Decision::Start(node) => {
-                let id = self.node_name(node.name.clone());
-                Ok(DataDirChoice { id, dir: node.dir.clone(), may_found: false })
-            }
-            Decision::Create => Ok(DataDirChoice { id, dir: new_dir, may_found: true }),
-            Decision::Join => Ok(DataDirChoice { id, dir: new_dir, may_found: false }),
-            Decision::RefuseOtherCluster => Err(ConfigError::Refused(format!(
-                "this machine belongs to another cluster. To leave it, run `stegcluster \
-                     start-over`, which keeps the old data under another name, and then repeat this \
-                     command. Or stay in it. {}",
-                advice_for(&nodes)
-            ))),
-            Decision::RefuseNoMatch => Err(ConfigError::Refused(format!(
-                "this machine is in a cluster, and begins no second ledger. {}. To give that \
-                     cluster up instead, run `stegcluster start-over`",
-                advice_for(&nodes)
-            ))),
-        }
+        let is_first = neighbours.iter().all(|neighbour| id < *neighbour) && !has_member(&first);
+        let dir = if is_first { first } else { parent.join(format!("{FURTHER_NODE_PREFIX}{id}")) };
+        Ok(DataDirChoice { id, dir })
     }
 
-    /// Returns the directory that `text` names. Without `--id`, `{id}` stands for the only node there.
-    fn given_dir(&self, text: &str) -> Result<DataDirChoice, Mismatch> {
+    /// Fails if the flags of the node `id` are for another cluster than that of `member`.
+    fn check_cluster(&self, member: &StoredMember, id: &NodeName) -> Result<()> {
+        let name = member.name();
+        let flag = if self.data_dir.is_some() { member.data_dir_flag() } else { String::new() };
+        let others = self.listed().iter().filter(|node| node.name != *id).count();
+        let is_invited = match (&self.invitation, member.cluster) {
+            (Some(invitation), Some(cluster)) => Some(invitation.is_for(cluster)),
+            _ => None,
+        };
+        let is_further_node = is_invited == Some(true) && name != id.as_str();
+        if member.is_single() && (others > 0 || self.join.is_some()) && !is_further_node {
+            return Err(ConfigError::Refused(format!(
+                "{name} is a single node with its own ledger, so it joins no other nodes. To keep that \
+                 ledger and add machines, run `stegcluster serve{flag} --listen 0.0.0.0`, and then \
+                 `stegcluster members invite`. To set it aside instead, run `stegcluster \
+                 start-over{flag}`, and repeat this command"
+            )));
+        }
+        // People try three nodes on one machine, and then give the same names to three laptops.
+        let follows_trial = self.data_dir.is_none()
+            && others > self.neighbours(id).len()
+            && member.saved.as_ref().is_some_and(|saved| !saved.extent().spans_machines);
+        if is_invited == Some(false) || follows_trial {
+            return Err(ConfigError::Refused(format!(
+                "{name} on this machine belongs to another cluster. To leave it, run `stegcluster \
+                 start-over{flag}`, which keeps the old data under another name, and repeat this \
+                 command. To stay in it, run `stegcluster serve --id {name}{flag}`"
+            )));
+        }
+        Ok(())
+    }
+
+    fn listed(&self) -> Vec<PeerConfig> {
+        self.nodes.as_ref().map(NodeList::peers).unwrap_or_default()
+    }
+
+    /// Returns the other nodes that the list places on the machine of `id`.
+    fn neighbours(&self, id: &NodeName) -> Vec<NodeName> {
+        let mut others = self.listed();
+        let own = others.extract_if(.., |node| node.name == *id).next();
+        let machine = own.map_or(Machine::This, |own| Machine::at(&own.raft_addr));
+        others.retain(|node| Machine::at(&node.raft_addr) == machine);
+        others.into_iter().map(|node| node.name).collect()
+    }
+
+    /// Returns the directory that `given` names. Without `--id`, `{id}` stands for the only node there.
+    pub(super) fn given_dir(&self, given: &Path) -> Result<DataDirChoice, Mismatch> {
+        let text = given.to_string_lossy();
         let dirs = match text.strip_suffix("/{id}") {
             Some(_) if self.id.is_some() => Vec::new(),
             Some(parent) => data_dirs_in(Path::new(parent), ""),
-            None => vec![text.into()],
+            None => vec![given.to_owned()],
         };
-        let names = dirs.into_iter().filter_map(|dir| KnownNode::read(dir)?.name);
+        let names = dirs.into_iter().filter_map(|dir| StoredMember::read(dir)?.name);
         let member = names.at_most_one().map_err(|mut names| {
             let cause = format!(
                 "several nodes have run there ({}); choose one with --id",
@@ -382,27 +249,7 @@ impl NodeSettings {
         })?;
         let id = self.node_name(member);
         let dir = text.replace("{id}", id.as_str()).into();
-        Ok(DataDirChoice { id, dir, may_found: true })
-    }
-
-    /// Returns the request of the node `id`, as yet without a credential.
-    fn start_request(&self, id: &NodeName) -> StartRequest {
-        let mut others = self.nodes.as_ref().map(NodeList::peers).unwrap_or_default();
-        let own_addr =
-            others.extract_if(.., |node| node.name == *id).next().map(|own| own.raft_addr);
-        let own_machine = own_addr.as_deref().map_or(Machine::This, Machine::at);
-        let neighbours = others.iter().filter(|node| Machine::at(&node.raft_addr) == own_machine);
-        let contacts = others.iter().map_into().collect_vec();
-        let extent = ClusterExtent::of(id, own_addr.as_deref(), &contacts);
-        StartRequest {
-            id: self.id.clone(),
-            list: if self.nodes.is_some() { Some(extent) } else { None },
-            is_on_loopback: !others.is_empty()
-                && others.iter().all(|node| is_loopback_host(&split_addr(&node.raft_addr).0)),
-            neighbours: neighbours.map(|node| node.name.clone()).collect(),
-            invitation: self.invitation.clone(),
-            has_credential: false,
-        }
+        Ok(DataDirChoice { id, dir })
     }
 
     /// Returns the node's name. It defaults to that of the `member` in the data directory.
@@ -418,14 +265,13 @@ mod tests {
     use std::fs;
 
     use serde_json::json;
-    use stegcluster_platform::auth::{ClusterSecret, InvitationId};
+    use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
     use uuid::Uuid;
 
     use super::*;
-    use crate::datadir::{IDENTITY_FILE, Identity, PROMISES_FILE};
+    use crate::datadir::{BOOTSTRAP_FILE, IDENTITY_FILE, Identity};
     use crate::resolve::{Layers, resolve};
-    use crate::saved::SavedMember;
-    use crate::user_dirs::{LocalNode, RememberedMembership};
+    use crate::user_dirs::RememberedMembership;
     use crate::{Entry, ServeConfig};
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
@@ -439,7 +285,7 @@ mod tests {
         format!("id={id} join=127.0.0.2 invitation={invitation}")
     }
 
-    /// A home directory, which is also the working directory.
+    /// A home directory.
     struct Home(tempfile::TempDir);
 
     impl Home {
@@ -457,10 +303,15 @@ mod tests {
             for setting in settings.split_whitespace() {
                 flags.assignment(&setting.replace('~', self.0.path().to_str().unwrap())).unwrap();
             }
-            let [nodes, state, working] =
-                ["stegcluster", "state", ""].map(|it| Some(self.path(it)));
-            let user_dirs = UserDirs { nodes, state, working };
-            Ok(resolve(&Layers { flags, user_dirs, ..Layers::default() })?.config)
+            let layers = Layers { flags, user_dirs: self.user(), ..Layers::default() };
+            let resolved = resolve(&layers)?;
+            resolved.check_start(&layers.user_dirs)?;
+            Ok(resolved.config)
+        }
+
+        fn user(&self) -> UserDirs {
+            let [nodes, state] = ["stegcluster", "state"].map(|it| Some(self.path(it)));
+            UserDirs { nodes, state, is_sudo: false }
         }
 
         /// Leaves the files of a node that has run with `settings`.
@@ -469,12 +320,9 @@ mod tests {
             let dir = DataDir::open(&config.data_dir, &config.id).unwrap();
             dir.save_identity(&Identity { cluster_uuid: Some(CLUSTER), ..dir.identity() }).unwrap();
             let founders = vec![0; config.peers.len() + 1];
-            dir.save(PROMISES_FILE, &json!({"chosen": {"founders": founders}})).unwrap();
-            if config.has_raft_port() {
-                let member =
-                    SavedMember::new(&config, &config.advertise, config.contacts().collect());
-                SavedSettings::save(&dir, &config, Some(member)).unwrap();
-            }
+            dir.save(BOOTSTRAP_FILE, &json!({"chosen": {"founders": founders}})).unwrap();
+            let member = SavedMember::new(&config, &config.advertise, config.contacts().collect());
+            SavedSettings::save(&dir, &config, Some(member)).unwrap();
             let node = LocalNode {
                 peers: config.contacts().map(|it| it.http_addr).collect(),
                 membership: Some(RememberedMembership { id: config.id.clone(), cluster: CLUSTER }),
@@ -517,7 +365,6 @@ mod tests {
         }
         home.assert_refuses(&format!("id=n3 {LAPTOPS}"), "To start n2, run `stegcluster serve`");
         home.assert_refuses(&invited("n2", ClusterUuid(Uuid::nil())), OTHER_CLUSTER);
-        home.assert_refuses(&format!("id=n2 {LOCAL}"), OTHER_CLUSTER);
         fs::write(home.path("stegcluster/node").join(IDENTITY_FILE), "corrupt").unwrap();
         assert_eq!(home.assert_uses("", "node").id.as_str(), "n2");
     }
@@ -531,69 +378,78 @@ mod tests {
             home.run(&line);
             assert!(home.assert_uses(&format!("id={id}"), dir).listen.ip().is_loopback());
         }
-        home.assert_refuses("", "To start n3, run `stegcluster serve --id n3`");
+        home.assert_refuses("", "`stegcluster serve --id NAME` for each of n1, n2, n3");
         home.assert_uses(&invited("n4", CLUSTER), "node-n4");
-        home.delete("stegcluster/node-n2");
-        home.assert_refuses(&format!("id=n2 {LOCAL}"), "`stegcluster members invite n2`");
+        for id in ["n1", "n2"] {
+            home.assert_refuses(&format!("id={id} {LAPTOPS}"), OTHER_CLUSTER);
+        }
     }
 
     #[test]
-    fn list_for_another_cluster_than_a_trial_is_refused() {
-        for trial in ["", "init=true listen=127.0.0.1", LOCAL, "data_dir=~/trial"] {
+    fn plain_start_never_begins_a_ledger() {
+        let home = Home::new();
+        let assert_all_refused = || {
+            for settings in ["", "id=n2", "data_dir=~/other", "listen=0.0.0.0", "secret_file=x"] {
+                for way in ["--local 3", "--init", "--peers", "members invite"] {
+                    home.assert_refuses(settings, way);
+                }
+            }
+        };
+        assert_all_refused();
+        // The cluster of this node never formed.
+        DataDir::open(&home.path("stegcluster/node"), &"n3".parse().unwrap()).unwrap();
+        assert_all_refused();
+        home.run(LAPTOPS);
+        home.delete("stegcluster");
+        assert_all_refused();
+        assert_eq!(home.assert_uses(LAPTOPS, "node").entry, Entry::Form);
+        assert_eq!(home.assert_uses("init=true", "node").entry, Entry::Init);
+    }
+
+    #[test]
+    fn refusal_first_names_the_way_to_an_existing_member() {
+        let home = Home::new();
+        home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
+        home.assert_refuses("", "no node. To start n2, run `stegcluster serve --data-dir ");
+        let error = no_member(Path::new("/root"), &UserDirs { is_sudo: true, ..home.user() });
+        assert!(error.to_string().contains("no node. Leave out sudo"), "{error}");
+    }
+
+    #[test]
+    fn single_node_that_gets_other_nodes_is_told_to_invite_them() {
+        for dir in ["", "data_dir=~/own"] {
             let home = Home::new();
-            home.run(trial);
-            for id in ["n1", "n2"] {
-                home.assert_refuses(&format!("id={id} {LAPTOPS} secret_file=x"), OTHER_CLUSTER);
-                home.assert_refuses(&format!("id={id} {LOCAL},n4=127.0.0.1:8084"), OTHER_CLUSTER);
+            home.run(&format!("init=true {dir}"));
+            for others in [LAPTOPS, LOCAL, &format!("id=n2 {LAPTOPS}"), "join=203.0.113.2"] {
+                let error = home.config(&format!("{others} {dir}")).unwrap_err().to_string();
+                assert!(error.find("members invite").unwrap() < error.find("start-over").unwrap());
             }
         }
     }
 
     #[test]
-    fn directory_that_never_formed_and_a_deleted_trial_are_no_nodes() {
+    fn single_node_stays_on_loopback_until_it_is_given_an_address() {
         let home = Home::new();
-        DataDir::open(&home.path("stegcluster/node"), &"n3".parse().unwrap()).unwrap();
-        home.run("data_dir=~/trial");
-        home.assert_refuses("", "run `stegcluster serve --data-dir ");
-        home.delete("trial");
-        assert_eq!(home.assert_uses(LAPTOPS, "node").entry, Entry::Form);
-    }
-
-    #[test]
-    fn machine_that_has_lost_its_data_only_joins_and_needs_a_credential() {
-        let home = Home::new();
-        home.run(LAPTOPS);
-        home.delete("stegcluster");
-        for settings in ["", "init=true", LAPTOPS, LOCAL, "secret_file=x", "join=203.0.113.2"] {
-            home.assert_refuses(settings, "`stegcluster members invite n1`");
+        let unformed = home.config(&format!("{LAPTOPS} listen=203.0.113.1")).unwrap();
+        SavedSettings::save(
+            &DataDir::open(&unformed.data_dir, &unformed.id).unwrap(),
+            &unformed,
+            None,
+        )
+        .unwrap();
+        for settings in ["init=true", "init=true", ""] {
+            let config = home.assert_uses(settings, "node");
+            SavedSettings::check_restrictions(&config).unwrap();
+            assert!(config.listen.ip().is_loopback() && config.raft_listen.ip().is_loopback());
+            home.run(settings);
         }
-        home.assert_uses(&invited("n1", CLUSTER), "node");
-        assert_eq!(home.assert_uses(&format!("{LAPTOPS} tls.dir=x"), "node").entry, Entry::Join);
-        fs::create_dir_all(home.path("stegcluster/node")).unwrap();
-        fs::write(home.path("stegcluster/node").join(SECRET_FILE), "").unwrap();
-        assert_eq!(home.assert_uses(LAPTOPS, "node").entry, Entry::Join);
-        assert_eq!(home.config("data_dir=~/other").unwrap().entry, Entry::Alone);
-    }
-
-    #[test]
-    fn copy_from_before_the_peers_joined_does_not_start() {
-        let home = Home::new();
-        home.run("");
-        fs::rename(home.path("stegcluster"), home.path("copy")).unwrap();
-        home.run(&format!("{LAPTOPS} data_dir=~/stegcluster/node"));
-        home.delete("stegcluster");
-        fs::rename(home.path("copy"), home.path("stegcluster")).unwrap();
-        for settings in ["", "init=true", &invited("n1", CLUSTER)] {
-            home.assert_refuses(settings, OUTDATED);
+        home.assert_uses(&invited("n2", CLUSTER), "node-n2");
+        for settings in ["listen=0.0.0.0", "init=true", ""] {
+            let config = home.assert_uses(settings, "node");
+            SavedSettings::check_restrictions(&config).unwrap();
+            assert!(config.listen.ip().is_unspecified(), "{settings}");
+            home.run(settings);
         }
-    }
-
-    #[test]
-    fn trial_does_not_start_in_the_place_of_a_member_elsewhere() {
-        let home = Home::new();
-        home.run("");
-        home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
-        home.assert_refuses("", "To start n2, run `stegcluster serve --data-dir ");
     }
 
     #[test]
@@ -604,20 +460,10 @@ mod tests {
     }
 
     #[test]
-    fn working_directory_supplies_no_node() {
+    fn broken_link_to_the_data_is_refused() {
         let home = Home::new();
-        home.run(&format!("{LAPTOPS} data_dir=~/data/n1"));
-        home.delete("state");
-        for settings in ["", "init=true", LAPTOPS] {
-            home.assert_refuses(settings, "add --data-dir");
-        }
-        home.assert_uses(&format!("id=n2 {LAPTOPS}"), "node");
-
-        // Version 0.4.0 made such links.
         fs::create_dir(home.path("stegcluster")).unwrap();
-        std::os::unix::fs::symlink(home.path("data/n1"), home.path("stegcluster/node")).unwrap();
-        home.assert_uses(LAPTOPS, "node");
-        home.delete("data");
-        home.assert_refuses("", "which is gone");
+        std::os::unix::fs::symlink(home.path("gone"), home.path("stegcluster/node")).unwrap();
+        home.assert_refuses("init=true", "which is gone");
     }
 }

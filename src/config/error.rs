@@ -58,7 +58,7 @@ pub enum ConfigError {
     /// The content of the data directory keeps the node from starting.
     #[error("data_dir: {0}")]
     DataDir(String),
-    /// Without `--data-dir`, the settings select no node that this machine may start.
+    /// The settings select no node that may start.
     #[error("{0}")]
     Refused(String),
     #[error("HOME is not set, so there is no default data directory; name one with --data-dir")]

@@ -237,8 +237,8 @@ nodes:
     address: 10.0.0.2:8082
   n3: 10.0.0.3:8083
 timings:
-  # probe_misses: 9
-  probe_misses: 4
+  # preset: lan
+  preset: wan
 log: {format: json, filter: debug}
 ";
 
@@ -256,7 +256,7 @@ log: {format: json, filter: debug}
             other => panic!("{other:?}"),
         };
         assert_eq!(line("cluster"), 2);
-        assert_eq!(line("timings.probe_misses"), 10);
+        assert_eq!(line("timings.preset"), 10);
         assert_eq!(line("log.filter"), 11);
         assert_eq!(layer.source("nodes").to_string(), "cluster.yaml line 3");
         let nodes = "n1=10.0.0.1:8081/10.0.0.1:5001,n2=10.0.0.2:8082,n3=10.0.0.3:8083";
@@ -297,7 +297,7 @@ log: {format: json, filter: debug}
         assert!(
             error.starts_with("c.yaml line 2: unknown key `listen_on`; known here: cluster, id, ")
         );
-        assert!(error.ends_with(", timings, snapshots"), "{error}");
+        assert!(error.ends_with(", log, snapshots"), "{error}");
     }
 
     #[test]

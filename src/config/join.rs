@@ -18,8 +18,8 @@ use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::{self, are_own, is_neighbour, source_for};
 
-use crate::datadir::DataDir;
-use crate::dir_choice::{DataDirChoice, has_credential};
+use crate::datadir::{DataDir, SECRET_FILE};
+use crate::dir_choice::{DataDirChoice, has_member};
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::layer::Layer;
 use crate::nodes::{
@@ -31,17 +31,15 @@ use crate::settings::NodeSettings;
 /// How a node gets into a cluster. A node that is a member already skips that step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// It forms a cluster of one, and opens no Raft port.
-    Alone,
     /// It is a member that runs without its cluster, so that the user can look into its data. It opens no
     /// Raft port, and the machine does not remember this start.
     Isolated,
     /// It forms a cluster of one, which others may join.
     Init,
-    /// It forms a cluster with all nodes of its list, or joins theirs with the secret or a certificate.
+    /// It forms a cluster with all nodes of its list, or joins theirs with the secret.
     Form,
     Invited(Invitation),
-    /// It forms no cluster: it is a member, or joins with the secret or a certificate.
+    /// It forms no cluster: it is a member, or joins with the secret.
     Join,
 }
 
@@ -68,13 +66,12 @@ impl NodeSettings {
         let mut peers = list.peers();
         let own = peers.extract_if(.., |peer| peer.name == *id).next();
         let is_alone_on_loopback = peers.is_empty()
+            && self.join.is_none()
             && own.as_ref().is_some_and(|own| is_loopback_host(&split_addr(&own.raft_addr).0));
         let saved = if is_alone_on_loopback { None } else { saved };
         let mut hints = self.join.clone().unwrap_or_default();
-        let entry = match self.entry(layer, node, saved, !peers.is_empty())? {
-            Entry::Alone if is_alone_on_loopback && DataDir::peek_member(&node.dir).is_some() => {
-                Entry::Isolated
-            }
+        let entry = match self.entry(layer, &node.dir, saved, !peers.is_empty())? {
+            Entry::Join if is_alone_on_loopback => Entry::Isolated,
             _ if DataDir::is_outdated(&node.dir) => {
                 let advice = outdated_advice(id.as_str(), &shell_word(&node.dir.to_string_lossy()));
                 return Err(ConfigError::Refused(format!("the data of {id} {OUTDATED}. {advice}")));
@@ -84,7 +81,9 @@ impl NodeSettings {
         hints.extend(saved.iter().flat_map(|saved| saved.members.clone()));
 
         let locate = |mismatch| layer.locate(mismatch);
-        let topology = if own.is_some() || entry == Entry::Alone {
+        let has_random_port = self.listen.as_ref().is_some_and(|listen| listen.ends_with(":0"));
+        let topology = if own.is_some() || (has_random_port && peers.is_empty() && hints.is_empty())
+        {
             list.topology(id, self.listen.as_deref(), self.raft_listen.as_deref())
                 .map_err(locate)?
         } else {
@@ -114,7 +113,7 @@ impl NodeSettings {
     fn entry(
         &self,
         layer: &Layer,
-        DataDirChoice { dir, may_found, .. }: &DataDirChoice,
+        dir: &Path,
         saved: Option<&SavedMember>,
         has_peers: bool,
     ) -> Result<Entry> {
@@ -124,42 +123,35 @@ impl NodeSettings {
             |cause: &str| layer.locate(Mismatch::new(&["invitation", "join", "init"], cause));
         let require = |condition, cause| if condition { Ok(()) } else { Err(error(cause)) };
         require(self.invitation.is_none() || has_contacts, "needs --join and a member's address")?;
-        require(!self.init || !has_join, "a node cannot have both --init and --join")?;
+        let begins = self.init && !has_member(dir);
+        require(!begins || !has_join, "a node cannot have both --init and --join")?;
         require(
-            !self.init || self.nodes.is_none(),
-            "a node with a node list (--peers) needs no such flag",
+            !begins || self.nodes.is_none(),
+            "a node with a node list (--peers) needs no such flag; leave out one of the two",
         )?;
         if !has_join && self.nodes.is_none() {
             check_start_without_hints(dir, saved).map_err(ConfigError::DataDir)?;
         }
 
-        // An unreadable identity is left to the node, which can repair it.
-        let cluster = DataDir::peek(dir).map(|identity| identity?.cluster_uuid);
-        let is_new = matches!(cluster, Ok(None));
-        let shown = shell_word(&dir.to_string_lossy());
-        match (self.invitation.clone(), cluster) {
-            (Some(invitation), Ok(Some(cluster))) if !invitation.is_for(cluster) => {
-                let cause = format!(
-                    "the data directory belongs to another cluster. To join this one, first run \
-                     `stegcluster start-over --data-dir {shown}`, which keeps the old data under another \
-                     name. To run the node that it has, for example after `recover`, leave out --invitation"
-                );
-                Err(error(&cause))
-            }
-            (Some(invitation), _) => Ok(Entry::Invited(invitation)),
-            _ if !self.init && !has_contacts && saved.is_none() => Ok(Entry::Alone),
-            _ if !is_new => Ok(Entry::Join),
-            _ if self.init => Ok(Entry::Init),
-            _ if has_peers && !has_join && *may_found => Ok(Entry::Form),
-            _ if has_credential(layer, dir) => Ok(Entry::Join),
-            _ => {
-                let cause = format!(
-                    "{shown} is not the data directory of a member; check --id and --data-dir. For a \
-                     new node, {}",
-                    invite_advice(self.id.as_ref().map_or("NAME", NodeName::as_str))
-                );
-                Err(error(&cause))
-            }
+        if let Some(invitation) = &self.invitation {
+            Ok(Entry::Invited(invitation.clone()))
+        } else if has_member(dir) {
+            Ok(Entry::Join)
+        } else if has_join {
+            let cause = format!(
+                "{} is not the data directory of a member; check --id and --data-dir. For a new node, {}",
+                shell_word(&dir.to_string_lossy()),
+                invite_advice(self.id.as_ref().map_or("NAME", NodeName::as_str))
+            );
+            let has_secret = layer.has("secret_file") || dir.join(SECRET_FILE).exists();
+            if has_secret { Ok(Entry::Join) } else { Err(error(&cause)) }
+        } else if has_peers {
+            Ok(Entry::Form)
+        } else if self.init || self.nodes.is_some() {
+            Ok(Entry::Init)
+        } else {
+            // `ResolvedConfig::check_start` refuses this, but `--print-config` does not.
+            Ok(Entry::Join)
         }
     }
 
@@ -207,11 +199,23 @@ impl NodeSettings {
         let raft_listen =
             ListenSetting::parse("raft_listen", self.raft_listen.as_deref(), saved_raft)?;
         let involved = ["listen", "join", "init"];
-        let host = listen.host.clone().or_else(|| own_host(contacts, saved)).ok_or_else(|| {
-            let cause =
-                "this machine has no network address; connect it, or give one with --listen";
-            Mismatch::new(&involved, cause)
-        })?;
+        // A member keeps a wildcard address too, although that is no restriction.
+        let wildcard = saved.map(|saved| saved.listen).filter(|it| it.ip().is_unspecified());
+        let listen_text = self.listen.clone().or(wildcard.map(|address| address.to_string()));
+        let loopback = || Ipv4Addr::LOCALHOST.to_string();
+        let is_on_loopback = |it: &Contact| is_loopback_host(&split_addr(&it.raft_addr).0);
+        let host = match listen.host {
+            Some(host) => host,
+            None if listen_text.is_none() && contacts.iter().all(is_on_loopback) => {
+                saved.map_or_else(loopback, |saved| split_addr(&saved.advertise).0)
+            }
+            None if contacts.is_empty() => own_host(contacts, saved).unwrap_or_else(loopback),
+            None => own_host(contacts, saved).ok_or_else(|| {
+                let cause =
+                    "this machine has no network address; connect it, or give one with --listen";
+                Mismatch::new(&involved, cause)
+            })?,
+        };
         let own = Endpoint { host, port: listen.port.unwrap_or(PORT_DEFAULT) };
         let is_remote =
             |contact: &Contact| lookup(&contact.raft_addr).is_ok_and(|it| !are_own(&it));
@@ -229,7 +233,7 @@ impl NodeSettings {
         let mut list = NodeList::default();
         let added = list.add(id.clone(), &own.to_string(), raft.as_deref());
         added.map_err(|cause| Mismatch::new(&["listen", "raft_listen"], cause))?;
-        list.topology(id, self.listen.as_deref(), self.raft_listen.as_deref())
+        list.topology(id, listen_text.as_deref(), self.raft_listen.as_deref())
     }
 }
 
@@ -247,7 +251,10 @@ impl ListenSetting {
         saved: Option<SocketAddr>,
     ) -> Result<Self, Mismatch> {
         let Some(text) = text else {
-            return Ok(Self { host: None, port: saved.map(|it| it.port()) });
+            return Ok(Self {
+                host: None,
+                port: saved.map(|it| it.port()).filter(|port| *port != 0),
+            });
         };
         let endpoint = Endpoint::parse_or(text, 0).map_err(|cause| Mismatch::new(&[key], cause))?;
         let is_wildcard = endpoint.ip().is_some_and(|ip| ip.is_unspecified());
@@ -275,7 +282,11 @@ fn check_start_without_hints(dir: &Path, saved: Option<&SavedMember>) -> Result<
     // `recover` gives a copy another cluster.
     let member = |dir| DataDir::peek(dir).ok()?.map(|it| (it.instance, it.cluster_uuid));
     let is_elsewhere = dir.canonicalize().ok() != saved.dir.canonicalize().ok();
-    if is_elsewhere && member(dir).is_some() && member(&saved.dir) == member(dir) {
+    if is_elsewhere
+        && !saved.members.is_empty()
+        && member(dir).is_some()
+        && member(&saved.dir) == member(dir)
+    {
         return Err(format!(
             "{} is a copy of {}. To run it as the member, add --join and the address of any member. \
              To run it alone, add --peers {}=127.0.0.1",
@@ -325,7 +336,7 @@ fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String>
         return own_address::primary().map(|ip| ip.to_string());
     };
     let ip = match saved.advertise.parse::<SocketAddr>() {
-        Ok(old) if are_own(&[old]) => old.ip(),
+        Ok(old) if are_own(&[old]) && !old.ip().is_loopback() => old.ip(),
         // Without any network, the node keeps its address, and serves this machine.
         Ok(old) => own_address::primary().unwrap_or(old.ip()),
         // A host name follows its machine by itself.
@@ -392,7 +403,6 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let line = format!("id=n2 join=127.0.0.1 invitation={}", invitation(CLUSTER));
         assert_eq!(config(root.path(), &line).unwrap().advertise, "127.0.0.1:8081");
-        assert!(!config(root.path(), "").unwrap().has_raft_port());
         create_member(root.path(), "n2");
         for (settings, contacts) in [(line.as_str(), 1), ("join=127.0.0.3", 2), ("", 1)] {
             let config = config(root.path(), settings).unwrap();
@@ -448,7 +458,7 @@ mod tests {
             let error = config(root.path(), &settings).unwrap_err();
             assert!(error.contains(expected), "{settings}: {error}");
         }
-        assert!(config(root.path(), "id=n4 join=127.0.0.1 tls.dir=x").is_ok());
+        assert!(config(root.path(), "id=n4 join=127.0.0.1 secret_file=x").is_ok());
         let moved = root.path().join("moved");
         std::fs::create_dir(&moved).unwrap();
         std::fs::rename(root.path().join("n3"), moved.join("n3")).unwrap();

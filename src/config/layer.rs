@@ -8,12 +8,14 @@ use std::fmt::Display;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use itertools::Itertools as _;
+use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::{settings, values};
 
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
-const OTHER_VARIABLES: [&str; 8] = [
+const OTHER_VARIABLES: [&str; 9] = [
+    INHERITED_TOKEN_VARIABLE,
     "STEGCLUSTER_CA",
     "STEGCLUSTER_CONFIG",
     "STEGCLUSTER_TOKEN",
@@ -307,7 +309,7 @@ mod tests {
         assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
         assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
         let error = layer.assignment("timings=wan").unwrap_err().to_string();
-        assert!(error.contains("known here: timings.preset, "), "{error}");
+        assert!(error.contains("known here: timings.preset"), "{error}");
     }
 
     #[test]

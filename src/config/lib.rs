@@ -35,7 +35,7 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use stegcluster_platform::auth::TlsFiles;
 
-pub use self::dir_choice::{has_known_node, member_dirs, start_advice};
+pub use self::dir_choice::{SUDO_ADVICE, member_dirs, start_advice};
 pub use self::error::{ConfigError, Source};
 pub use self::join::Entry;
 pub use self::layer::Layer;
@@ -73,7 +73,7 @@ pub struct ServeConfig {
     pub is_temporary: bool,
     /// The settings that a restart keeps, by their keys: see [`saved`].
     pub restricting_settings: BTreeMap<String, String>,
-    /// The TLS files for both ports. Peers use mutual TLS.
+    /// The files for HTTPS on the client port.
     pub tls: Option<TlsFiles>,
     pub settings: Settings,
     pub timings: Timings,
@@ -87,9 +87,16 @@ impl ServeConfig {
             << 20
     }
 
+    /// Returns the absolute path of the configured secret, or else of the generated one.
+    pub fn secret_file(&self) -> PathBuf {
+        let configured = self.settings.secret_file.clone();
+        let file = configured.unwrap_or_else(|| self.data_dir.join(datadir::SECRET_FILE));
+        std::path::absolute(&file).unwrap_or(file)
+    }
+
     /// Returns true if this node talks to other nodes.
     pub fn has_raft_port(&self) -> bool {
-        !matches!(self.entry, Entry::Alone | Entry::Isolated)
+        self.entry != Entry::Isolated
     }
 
     /// Returns the addresses at which this node expects other nodes before its ledger names any.

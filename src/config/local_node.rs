@@ -13,15 +13,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use stegcluster_api::ident::ClusterUuid;
-use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
-use stegcluster_platform::auth::certificates::{CertInfo, read_chain};
+use stegcluster_platform::auth::access::local_token;
+use stegcluster_platform::auth::tls::read_certificate;
 use stegcluster_platform::clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
@@ -34,8 +34,6 @@ use crate::{Contact, Entry, ServeConfig};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
-/// The file in the state directory for a node whose cluster has not formed yet.
-const FORMING_FILE: &str = "forming.json";
 /// The package's service user owns this directory, which only root can create.
 const SERVICE_DIR: &str = "/var/lib/stegcluster";
 const PRIVATE_DIR_MODE: u32 = 0o700;
@@ -50,10 +48,8 @@ const UNTRUSTED_NODES_MAX: usize = 32;
 /// The pause before a command connects again to a socket whose accept queue was full.
 const CONNECT_BACKOFF: Duration = Duration::from_millis(1);
 
-/// The admin token of the node in this process, once it has one.
-static ADMIN_TOKEN: OnceLock<String> = OnceLock::new();
-/// The client address of the node in this process, once it has announced one to its peers.
-static ADVERTISE: Mutex<Option<String>> = Mutex::new(None);
+/// What the node in this process tells the commands, apart from its admin token.
+static ANNOUNCED: LazyLock<Mutex<LocalNode>> = LazyLock::new(Mutex::default);
 
 /// Where the sockets of the nodes are.
 enum SocketNamespace {
@@ -157,19 +153,6 @@ fn is_stale_file(name: &str) -> bool {
     pid == getpid() || test_kill_process(pid).is_err()
 }
 
-/// Returns true if clients on this host can verify the node at its loopback address, which stays valid
-/// when the machine moves.
-fn is_verifiable_on_loopback(config: &ServeConfig) -> bool {
-    let Some(tls) = &config.tls else { return true };
-    let file = tls.client.as_ref().map_or(&tls.cert, |(cert, _)| cert);
-    let chain = read_chain(file).unwrap_or_default();
-    let host = local_address(config).ip().to_string();
-    chain
-        .first()
-        .and_then(|it| CertInfo::from_der(it).ok())
-        .is_some_and(|it| it.hosts.contains(&host))
-}
-
 /// Returns the address at which this host reaches the client port.
 fn local_address(config: &ServeConfig) -> SocketAddr {
     let mut local = config.listen;
@@ -181,16 +164,13 @@ fn local_address(config: &ServeConfig) -> SocketAddr {
 }
 
 fn describe(config: &ServeConfig) -> LocalNode {
-    let ca = config.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
+    let tls = config.tls.as_ref();
     LocalNode {
-        address: if is_verifiable_on_loopback(config) {
-            local_address(config).to_string()
-        } else {
-            config.advertise.clone()
-        },
+        address: local_address(config).to_string(),
         advertise: config.advertise.clone(),
         peers: config.contacts().map(|contact| contact.http_addr).collect(),
-        ca,
+        certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
+        ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
     }
@@ -199,18 +179,18 @@ fn describe(config: &ServeConfig) -> LocalNode {
 /// Makes the node discoverable by local commands until the process exits. Errors are only logged,
 /// because commands can still use `--servers`.
 pub fn announce(config: &ServeConfig) {
-    let node = describe(config);
-    // Commands can use a node list even before its cluster has formed.
-    if config.entry == Entry::Form {
-        save(FORMING_FILE, &node);
-    }
-    let token_file =
-        config.settings.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
+    *ANNOUNCED.lock() = describe(config);
+    let token = config.settings.tokens.is_none().then(local_token);
     let listening = SocketNamespace::of_this_system()
-        .and_then(|namespace| listen(namespace, local_address(config), node, token_file));
+        .and_then(|namespace| listen(namespace, local_address(config), token));
     if let Err(cause) = listening {
         tracing::warn!(%cause, "commands cannot discover this node; use --servers");
     }
+}
+
+/// Tells the commands that the client port now has this DER `certificate`.
+pub fn announce_certificate(certificate: Vec<u8>) {
+    ANNOUNCED.lock().certificate = Some(certificate);
 }
 
 /// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks on
@@ -219,7 +199,7 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
     if config.entry == Entry::Isolated {
         return;
     }
-    *ADVERTISE.lock() = Some(own.http_addr.clone());
+    ANNOUNCED.lock().advertise.clone_from(&own.http_addr);
     let node = LocalNode {
         advertise: own.http_addr.clone(),
         peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
@@ -233,14 +213,6 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
     let _ = forget(|it| is_superseded(it) || it.is_discarded());
 }
 
-/// Keeps the admin token from `file` in memory, so that `backup` gets it even if the data directory
-/// is deleted. Blocks on the disk.
-pub fn keep_admin_token(file: &Path) {
-    if let Ok(token) = fs::read_to_string(file) {
-        ADMIN_TOKEN.get_or_init(|| token);
-    }
-}
-
 fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
@@ -248,8 +220,7 @@ fn runtime() -> io::Result<Runtime> {
 fn listen(
     namespace: SocketNamespace,
     local: SocketAddr,
-    node: LocalNode,
-    token_file: Option<PathBuf>,
+    token: Option<&'static str>,
 ) -> io::Result<()> {
     let runtime = runtime()?;
     let listener = runtime.block_on(async { namespace.bind(local) })?;
@@ -260,11 +231,10 @@ fn listen(
                 tokio::time::sleep(TIMEOUT).await;
                 continue;
             };
-            let file = if namespace.is_admin(&stream) { token_file.as_ref() } else { None };
-            let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
-            let admin_token = file.and_then(read);
-            let advertise = ADVERTISE.lock().clone().unwrap_or_else(|| node.advertise.clone());
-            let message = serde_json::to_vec(&LocalNode { admin_token, advertise, ..node.clone() });
+            let admin_token =
+                if namespace.is_admin(&stream) { token.map(str::to_owned) } else { None };
+            let message =
+                serde_json::to_vec(&LocalNode { admin_token, ..ANNOUNCED.lock().clone() });
             // Ignore errors: the command may have exited.
             let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;
         }
@@ -464,11 +434,9 @@ mod tests {
         }
         assert!(running_in(&namespace).is_empty());
 
-        let token_file = dir.path().join(LOCAL_TOKEN_FILE);
-        fs::write(&token_file, "token").unwrap();
         let address: SocketAddr = "127.0.0.1:8081".parse().unwrap();
-        let node = LocalNode { address: address.to_string(), ..LocalNode::default() };
-        listen(open(), address, node, Some(token_file)).unwrap();
+        ANNOUNCED.lock().address = address.to_string();
+        listen(open(), address, Some("token")).unwrap();
         let [found] = &running_in(&namespace)[..] else { panic!("not exactly one node") };
         assert_eq!((&*found.address, found.is_trusted), ("127.0.0.1:8081", true));
         assert_eq!(found.admin_token.as_deref(), Some("token"));

@@ -262,7 +262,7 @@ impl FromStr for NodeList {
             list.add(name, address.trim(), raft)?;
         }
         if list.0.is_empty() {
-            return Err("names no node; leave it out for a cluster of one".to_owned());
+            return Err("names no node; use --init instead for a cluster of one".to_owned());
         }
         Ok(list)
     }
@@ -580,7 +580,7 @@ mod tests {
     fn address_errors_suggest_a_fix() {
         let table = [
             ("n1", "n2:8082", "", "nodes: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
-            ("n1", ",", "", "nodes: names no node; leave it out for a cluster of one"),
+            ("n1", ",", "", "nodes: names no node; use --init instead for a cluster of one"),
             ("n1", "n1=ftp://a:1", "", "nodes: node n1: \"ftp://a:1\" is not HOST"),
             ("n1", "n1=a:8081,n1=b:8081", "", "nodes: node n1 is listed twice"),
             ("n1", "n1=a:80", "", "nodes: node n1: the default Raft port, 80 - 3080, is below 1"),

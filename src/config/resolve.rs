@@ -4,21 +4,23 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
 use crate::datadir::DataDirError;
+use crate::dir_choice::{has_member, no_member};
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::file::scalar;
-use crate::join::NetworkSettings;
+use crate::join::{Entry, NetworkSettings};
 use crate::layer::Layer;
 use crate::nodes::{NodeList, can_bind, client_addresses};
 use crate::saved::{SavedSettings, flag};
 use crate::settings::{self, NodeSettings, Settings};
 use crate::user_dirs::UserDirs;
-use crate::{ServeConfig, Timings, defaults};
+use crate::{ServeConfig, defaults};
 
 /// The cluster's name, unless the setting `cluster` gives one.
 pub const CLUSTER_DEFAULT: &str = "stegcluster";
@@ -43,19 +45,25 @@ pub struct ResolvedConfig {
     pub config: ServeConfig,
     /// The text and the source of each value, without the invitation.
     pub values: Layer,
-    /// False if neither a setting nor a home directory gives the node a data directory.
-    has_data_dir: bool,
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
 }
 
 impl ResolvedConfig {
-    /// Checks that the node has a data directory. Only a start needs one.
+    /// Checks what only a start needs: a data directory with a member, or a way to become one. Blocks on
+    /// the disk.
     ///
     /// # Errors
-    /// No setting names one, and there is no home directory.
-    pub fn require_data_dir(&self) -> Result<()> {
-        if self.has_data_dir { Ok(()) } else { Err(ConfigError::NoHome) }
+    /// [`ConfigError::NoHome`] or [`ConfigError::Refused`].
+    pub fn check_start(&self, user: &UserDirs) -> Result<()> {
+        let ServeConfig { entry, data_dir, .. } = &self.config;
+        if user.nodes.is_none() && !self.values.has("data_dir") {
+            return Err(ConfigError::NoHome);
+        }
+        if *entry == Entry::Join && !self.values.has("join") && !has_member(data_dir) {
+            return Err(no_member(data_dir, user));
+        }
+        Ok(())
     }
 
     /// Returns the restrictions that only the last start gave, each as a flag.
@@ -121,8 +129,8 @@ pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<
     let layers = read_layers(Layer::default(), None, environment)?;
     let layer = layers.environment.over(&layers.file);
     let given: NodeSettings = layer.parse()?;
-    match given.data_dir {
-        Some(_) => Ok(Some(given.choose_dir(&layer, &layers.user_dirs)?.dir)),
+    match &given.data_dir {
+        Some(dir) => Ok(Some(given.given_dir(dir).map_err(|it| layer.locate(it))?.dir)),
         None if layers.user_dirs.nodes.is_none() => Err(ConfigError::NoHome),
         None => Ok(None),
     }
@@ -156,14 +164,15 @@ pub fn read_layers(
 /// A value is invalid, or inconsistent with another value.
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let mut layer = layers.flags.over(&layers.environment).over(&layers.file);
-    let has_data_dir = layers.user_dirs.nodes.is_some() || layer.has("data_dir");
     let given: NodeSettings = layer.parse()?;
     let node = given.choose_dir(&layer, &layers.user_dirs)?;
     check_id(&node.id, given.nodes.as_ref(), &layer)?;
 
     // The data directory and the node's name complete the settings.
     let saved = saved_settings(&node.dir, layer.parse_or("allow_less_protection", false)?)?;
-    saved.restrict(&mut layer);
+    if !given.init || has_member(&node.dir) {
+        saved.restrict(&mut layer);
+    }
     layer.substitute_id(node.id.as_str());
     defaults::add(&mut layer)?;
     let given: NodeSettings = layer.parse()?;
@@ -186,8 +195,8 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         is_temporary: false,
         restricting_settings: BTreeMap::new(),
         tls: settings.tls.files().map_err(|mismatch| layer.locate(mismatch))?,
+        timings: settings.timing_preset.timings(),
         settings,
-        timings: layer.parse::<Timings>()?.completed(),
         snapshots: layer.parse()?,
     };
     check(&config, &layer).map_err(|mismatch| layer.locate(mismatch))?;
@@ -203,7 +212,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     layer.replace("data_dir", config.data_dir.display());
     layer.replace("invitation", "");
     let warnings = [layer.warnings.clone(), topology.warnings].concat();
-    Ok(ResolvedConfig { config, values: layer, has_data_dir, warnings })
+    Ok(ResolvedConfig { config, values: layer, warnings })
 }
 
 /// Reads what the node in `dir` has saved. Fails if `dir` is a broken link, or if the restrictions
@@ -237,7 +246,9 @@ fn check(config: &ServeConfig, layer: &Layer) -> Result<(), Mismatch> {
     check_kept_address("listen", config.listen, layer)?;
     check_kept_address("raft_listen", config.raft_listen, layer)?;
     let Settings { memory_mib, cover_cache_mib, solo_after, .. } = config.settings;
-    config.timings.check(solo_after)?;
+    let election = Duration::from_millis(config.timings.election_timeout_max_ms);
+    let cause = format!("must be over {election:?}, or nodes go solo during an election");
+    Mismatch::require(solo_after.is_none_or(|time| time > election), cause, &["solo_after"])?;
 
     let reserved = limits::MEMORY_RESERVED_MIB + REQUESTS_MIB_MIN;
     let cause = format!(
@@ -288,12 +299,10 @@ fn check_id(id: &NodeName, list: Option<&NodeList>, layer: &Layer) -> Result<()>
 mod tests {
     //! Tests how the layers are merged and checked.
 
-    use std::time::Duration;
-
     use stegcluster_platform::observe::log::LogFormat;
 
     use super::*;
-    use crate::{SnapshotConfig, TimingPreset};
+    use crate::{SnapshotConfig, TimingPreset, Timings};
 
     const FILE: &str = "\
 cluster: demo
@@ -304,7 +313,7 @@ data_dir: /var/lib/steg/{id}
 solo_after: never
 log: {format: json, filter: 'info,stegcluster_cluster::raft=debug'}
 timings:
-  probe_misses: 4
+  preset: wan
 snapshots: {every_entries: 500, keep_entries: 0}
 codec_threads: 3
 ";
@@ -325,13 +334,13 @@ codec_threads: 3
     }
 
     #[test]
-    fn without_settings_the_node_is_a_cluster_of_one() {
+    fn without_settings_the_node_stays_on_loopback() {
         let resolved = resolve(&Layers::default()).unwrap();
         let config = &resolved.config;
         assert_eq!(config.id.as_str(), "n1");
         assert_eq!(config.listen.to_string(), "127.0.0.1:8081");
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
-        assert!(resolved.require_data_dir().is_err());
+        assert!(resolved.check_start(&UserDirs::default()).is_err());
         assert_eq!(config.settings.solo_after, Some(Duration::from_secs(5)));
         assert_eq!(
             (config.timings, config.snapshots),
@@ -355,7 +364,7 @@ codec_threads: 3
         assert_eq!(config.data_dir, PathBuf::from("/var/lib/steg/n3"));
         assert_eq!((config.settings.solo_after, config.settings.codec_threads), (None, 3));
         assert_eq!(config.settings.log_format, LogFormat::Json);
-        assert_eq!(config.timings.probe_misses, 4);
+        assert_eq!(config.timings, TimingPreset::Wan.timings());
         assert_eq!(config.snapshots, SnapshotConfig { every_entries: 500, keep_entries: 0 });
     }
 
@@ -373,7 +382,7 @@ codec_threads: 3
         assert_eq!(source("data_dir"), "--data_dir");
         assert_eq!(source("id"), "STEGCLUSTER_ID");
         assert_eq!(source("listen"), "--listen");
-        assert_eq!(source("timings.probe_misses"), "cluster.yaml line 9");
+        assert_eq!(source("timings.preset"), "cluster.yaml line 9");
         assert_eq!(source("cover"), "default");
     }
 
@@ -417,11 +426,7 @@ codec_threads: 3
             ("data_dir", "", "--data_dir: data_dir: must name a path"),
             ("cover", "", "--cover: cover: must name a path"),
             ("solo_after", "5", "--solo_after: solo_after: \"5\" is not a duration, such as 5s"),
-            (
-                "solo_after",
-                "1s",
-                "--solo_after: solo_after: solo_after = 1s must be over election_timeout_max_ms = 2000",
-            ),
+            ("solo_after", "1s", "--solo_after: solo_after: must be over 2s"),
             ("supervise", "maybe", "--supervise: supervise: \"maybe\" is neither true nor false"),
             ("codec_threads", "0", "\"0\" is not an integer from 1 to 1024"),
             ("log.format", "xml", "unknown variant `xml`, expected `text` or `json`"),
@@ -429,48 +434,11 @@ codec_threads: 3
             ("log.filter", "a=b=c", "--log.filter: log.filter: "),
             ("log.filter", "a[b]=info", "\"a[b]=info\" names a span"),
             ("snapshots.every_entries", "0", "from 1 to"),
-            ("timings.campaign_spacing_ms", "299", "\"299\" is not an integer from 300 to 3600000"),
-            (
-                "timings.heartbeat_interval_ms",
-                "334",
-                "timings.heartbeat_interval_ms: heartbeat_interval_ms * 3 = 1002 must be under \
-             election_timeout_min_ms = 1000, or one late heartbeat starts an election",
-            ),
-            (
-                "timings.election_timeout_min_ms",
-                "200",
-                "--timings.election_timeout_min_ms: timings.election_timeout_min_ms: probe_misses *",
-            ),
-            (
-                "timings.election_timeout_max_ms",
-                "1000",
-                "= 1000 must be under election_timeout_max_ms",
-            ),
-            (
-                "timings.election_timeout_max_ms",
-                "9000",
-                "timings.election_timeout_max_ms: solo_after = 5s must be over",
-            ),
-            ("timings.probe_misses", "20", "= 1500 must be under election_timeout_min_ms = 1000"),
-            (
-                "timings.probe_timeout_ms",
-                "999",
-                "--timings.probe_timeout_ms: timings.probe_timeout_ms: probe_misses *",
-            ),
         ];
         for (key, value, expected) in table {
             let error = resolve(&layers(&[(key, value)], &[], "")).unwrap_err().to_string();
             assert!(error.contains(expected), "{key}={value}: {error}");
             assert_eq!(error.lines().count(), 1, "{error}");
-        }
-    }
-
-    #[test]
-    fn default_heartbeat_follows_the_election_timeout() {
-        for (min, heartbeat) in [("500", 125), ("900", 225), ("1000", 250), ("1900", 250)] {
-            let input = layers(&[("timings.election_timeout_min_ms", min)], &[], "");
-            let timings = resolve(&input).unwrap().config.timings;
-            assert_eq!(timings.heartbeat_interval_ms, heartbeat, "{min}");
         }
     }
 
@@ -515,21 +483,16 @@ codec_threads: 3
 
     #[test]
     fn a_file_error_names_its_line() {
-        let file = "log:\n  format: text\ntimings:\n  probe_misses: 99\n";
+        let file = "log:\n  format: text\ntimings:\n  preset: 99\n";
         let error = resolve(&layers(&[], &[], file)).unwrap_err().to_string();
-        assert!(error.starts_with("cluster.yaml line 4: timings.probe_misses: "), "{error}");
+        assert!(error.starts_with("cluster.yaml line 4: timings.preset: "), "{error}");
     }
 
     #[test]
-    fn preset_sets_the_defaults_of_all_timings() {
-        let resolved = resolve(&layers(
-            &[("timings.preset", "wan"), ("timings.probe_interval_ms", "200")],
-            &[],
-            "",
-        ))
-        .unwrap();
+    fn preset_sets_all_timings() {
+        let resolved = resolve(&layers(&[("timings.preset", "wan")], &[], "")).unwrap();
         let wan = TimingPreset::Wan.timings();
-        assert_eq!(resolved.config.timings, Timings { probe_interval_ms: 200, ..wan });
+        assert_eq!(resolved.config.timings, wan);
         assert_eq!(resolved.config.settings.solo_after, Some(TimingPreset::Wan.solo_after()));
         assert!(resolved.to_yaml().contains("preset: wan"));
         let error =

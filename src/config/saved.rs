@@ -1,7 +1,7 @@
 //! What a node keeps in `settings.json` for its next start. Begin with [`SavedSettings`].
 //!
 //! A restart never drops a restriction. A restricting setting stays in force as the lowest config
-//! layer. A node that lacks its certificates, secret file or tokens does not start. Only
+//! layer. A node that lacks its certificate, secret file or tokens does not start. Only
 //! `--allow-less-protection` loosens either.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,12 +15,12 @@ use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{NodeName, RaftId};
 
 use crate::datadir::{
-    DataDir, DataDirError, PROMISES_FILE, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
+    BOOTSTRAP_FILE, DataDir, DataDirError, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
 };
 use crate::error::Source;
 use crate::layer::Layer;
 use crate::nodes::{Endpoint, Machine};
-use crate::{Contact, ServeConfig};
+use crate::{Contact, Entry, ServeConfig};
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
@@ -28,7 +28,7 @@ const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "pub
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSettings {
-    /// `None` until the node is a member with a Raft port.
+    /// `None` until the node is a member.
     #[serde(flatten)]
     pub member: Option<SavedMember>,
     /// Only an old version omits this, and the node refuses its directory.
@@ -113,7 +113,7 @@ impl ClusterExtent {
 /// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be read.
 pub(super) fn is_sole_founder(dir: &Path) -> Option<bool> {
     const FIRST_FOUNDER: RaftId = RaftId(1);
-    let state: serde_json::Value = match load_json(&dir.join(PROMISES_FILE)).ok()? {
+    let state: serde_json::Value = match load_json(&dir.join(BOOTSTRAP_FILE)).ok()? {
         Some(state) => state,
         // A founder has lost that file. A node that joined later never had it.
         None if DataDir::peek_member(dir)?.raft_id == Some(FIRST_FOUNDER) => return None,
@@ -215,6 +215,12 @@ impl SavedSettings {
     /// # Errors
     /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the directory.
     pub fn check_restrictions(config: &ServeConfig) -> Result<(), DataDirError> {
+        // A node that begins or is invited inherits nothing from a cluster that never formed.
+        let is_unformed =
+            matches!(DataDir::peek(&config.data_dir), Ok(Some(it)) if it.cluster_uuid.is_none());
+        if is_unformed && matches!(config.entry, Entry::Init | Entry::Invited(_)) {
+            return Ok(());
+        }
         let saved = Self::load(&config.data_dir).unwrap_or_default();
         let Restrictions { settings, protections } = saved.restrictions;
         let is_loosened = |(key, earlier): &(String, String)| {

@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use clap::{Arg, ArgAction, Args, Command};
-use serde::Serialize;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use stegcluster_platform::auth::Invitation;
@@ -18,7 +17,7 @@ use stegcluster_platform::observe::log::LogFormat;
 
 use crate::heading::{CLUSTER, PROCESS, SECURITY};
 use crate::nodes::{Contacts, NodeList, parse_contacts};
-use crate::timings::Timings;
+use crate::timings::TimingPreset;
 use crate::tls::TlsSettings;
 use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
 
@@ -35,8 +34,8 @@ pub(super) struct NodeSettings {
     pub id: Option<NodeName>,
     /// Listen address for clients
     ///
-    /// The default is this node's entry in --peers, or its last port; else 0.0.0.0:8081, and
-    /// 127.0.0.1:8081 for a single node.
+    /// The default is this node's entry in --peers, or where it last listened. Otherwise it is
+    /// 127.0.0.1:8081 with --init, and 0.0.0.0:8081 for a node that joins.
     #[arg(long, env = "STEGCLUSTER_LISTEN", value_name = "HOST[:PORT]")]
     pub listen: Option<String>,
     /// Listen address for peers [default: the client port minus 3080]
@@ -47,7 +46,9 @@ pub(super) struct NodeSettings {
     /// The flag may leave out this node. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080.
     #[arg(long = "peers", env = "STEGCLUSTER_PEERS", value_name = "LIST", action = ArgAction::Append)]
     pub nodes: Option<NodeList>,
-    /// Begin a cluster that others join by invitation
+    /// Begin a ledger, unless this node has one
+    ///
+    /// With --listen 0.0.0.0, other machines can join by invitation.
     #[arg(long)]
     pub init: bool,
     /// Any members, as HOST[:PORT][/RAFT_PORT],...
@@ -75,11 +76,16 @@ pub struct Settings {
     /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = values::duration_or_never, help_heading = CLUSTER)]
     pub solo_after: DurationOrNever,
+    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms
+    /// [default: lan]
+    #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]
+    #[arg(long = "timings", value_name = "PRESET", help_heading = CLUSTER)]
+    pub timing_preset: TimingPreset,
     /// Restart the node after a crash
     #[arg(long)]
     pub supervise: bool,
-    /// Without tokens, let anyone who reaches the client port read records, mark and trace. By default only
-    /// clients on the node's own machine may
+    /// Without tokens, let anyone who reaches the client port read records, mark and trace, and use the
+    /// admin token. By default only clients on the node's own machine may
     #[arg(long, env = "STEGCLUSTER_OPEN", help_heading = SECURITY)]
     pub open: bool,
     /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts
@@ -92,18 +98,16 @@ pub struct Settings {
     pub tokens: Option<PathBuf>,
     #[command(flatten)]
     pub(super) tls: TlsSettings,
-    /// File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate
-    /// each other by it
+    /// File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate each other by it
+    /// [default: a random one, in the data directory]
     #[arg(long = "cluster-secret-file", env = "STEGCLUSTER_SECRET_FILE")]
     #[arg(value_name = "FILE", help_heading = SECURITY)]
     pub secret_file: Option<PathBuf>,
-    /// Start although a restriction of the last start is missing or looser now: certificates, a secret file,
+    /// Start although a restriction of the last start is missing or looser now: HTTPS, a secret file,
     /// tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use
     /// this only once
     #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
     pub allow_less_protection: bool,
-    /// Allow debuggers and core dumps, which can reveal secrets in memory
-    pub core_dumps: bool,
     /// Number of image processing threads [default: one per core]
     #[arg(value_parser = integer(1..=limits::CODEC_THREADS_MAX))]
     pub codec_threads: usize,
@@ -138,7 +142,7 @@ pub struct Settings {
 }
 
 /// Settings for snapshots and log compaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Args)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
 pub struct SnapshotConfig {
     /// Number of log entries between two snapshots
     #[arg(id = "snapshots.every_entries", value_parser = integer(1..=u64::MAX))]
@@ -164,7 +168,6 @@ pub fn all() -> impl Iterator<Item = &'static Arg> {
     static DECLARED: LazyLock<Command> = LazyLock::new(|| {
         let command = NodeSettings::augment_args(Command::new("serve"));
         let command = Settings::augment_args(command);
-        let command = Timings::augment_args(command);
         SnapshotConfig::augment_args(command)
     });
     DECLARED.get_arguments()

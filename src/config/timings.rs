@@ -1,4 +1,4 @@
-//! Timings of Raft and the failure detector: presets, overrides and validation. The detector must
+//! Timings of Raft and the failure detector: the two presets. The detector must
 //! always fire before Raft's election timeout.
 //!
 //! These are lower bounds: a node extends its timeouts by the round trips that it measures.
@@ -6,15 +6,10 @@
 use std::time::Duration;
 
 use derive_more::Display;
-use serde::{Deserialize, Serialize};
-use stegcluster_api::limits;
+use serde::Deserialize;
 
-use crate::error::Mismatch;
-use crate::heading;
-use crate::values::{format_duration_or_never, integer, milliseconds, variant};
-
-/// Default values for all timings.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Display, Serialize, Deserialize)]
+/// A set of timings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Display, Deserialize)]
 #[display(rename_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub enum TimingPreset {
@@ -26,7 +21,7 @@ pub enum TimingPreset {
 }
 
 impl TimingPreset {
-    /// Returns the preset's default timings.
+    /// Returns the preset's timings.
     pub const fn timings(self) -> Timings {
         match self {
             Self::Lan => Timings::LAN,
@@ -44,62 +39,38 @@ impl TimingPreset {
     }
 }
 
-/// Intervals and timeouts of Raft and of the failure detector, in milliseconds. Only the preset sets the
-/// skipped fields.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::Args)]
+/// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timings {
-    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms
-    /// [default: lan]
-    #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]
-    #[arg(long = "timings", value_name = "PRESET", help_heading = heading::CLUSTER)]
-    pub preset: TimingPreset,
     /// Time between two heartbeats from the leader to its followers.
-    #[arg(id = "timings.heartbeat_interval_ms", value_parser = milliseconds)]
     pub heartbeat_interval_ms: u64,
     /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
-    #[arg(id = "timings.election_timeout_min_ms", value_parser = milliseconds)]
     pub election_timeout_min_ms: u64,
     /// Upper bound of Raft's randomized election timeout.
-    #[arg(id = "timings.election_timeout_max_ms", value_parser = milliseconds)]
     pub election_timeout_max_ms: u64,
     /// Interval of the leader's keepalives, and of a follower's probes when keepalives stop.
-    #[arg(id = "timings.probe_interval_ms", value_parser = milliseconds)]
     pub probe_interval_ms: u64,
     /// Timeout of one probe.
-    #[arg(id = "timings.probe_timeout_ms", value_parser = milliseconds)]
     pub probe_timeout_ms: u64,
     /// Number of consecutive failed probes or connection attempts that declare the leader dead.
-    #[arg(id = "timings.probe_misses", value_parser = integer(1..=limits::PROBE_MISSES_MAX))]
     pub probe_misses: u32,
     /// Interval between reconnect attempts after the connection to the leader closes.
-    #[serde(skip)]
-    #[arg(skip)]
     pub reconnect_interval_ms: u64,
     /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
-    #[serde(skip)]
-    #[arg(skip)]
     pub suspicion_poll_ms: u64,
     /// A candidate delays its election by this much for each candidate that ranks above it.
     /// Candidates rank by most up-to-date log, then by lowest Raft id.
-    #[serde(skip)]
-    #[arg(skip)]
     pub stagger_ms: u64,
     /// Minimum time between two elections that one node's failure detector starts.
-    #[arg(id = "timings.campaign_spacing_ms")]
-    // Below the LAN value, votes from one election could arrive during the next.
-    #[arg(value_parser = integer(Timings::LAN.campaign_spacing_ms..=limits::TIMING_MS_MAX))]
     pub campaign_spacing_ms: u64,
     /// A leader transfers leadership if a log write takes longer than this.
-    #[arg(id = "timings.fsync_transfer_ms", value_parser = milliseconds)]
     pub fsync_transfer_ms: u64,
     /// A node exits if a log write takes longer than this.
-    #[arg(id = "timings.fsync_exit_ms", value_parser = milliseconds)]
     pub fsync_exit_ms: u64,
 }
 
 impl Timings {
     const LAN: Self = Self {
-        preset: TimingPreset::Lan,
         // A quarter of the election timeout, to tolerate two lost heartbeats. Commit notifications
         // and failure detection do not depend on heartbeats, so a shorter interval would not help.
         heartbeat_interval_ms: 250,
@@ -120,6 +91,7 @@ impl Timings {
         // Long enough for the preferred candidate to win before the next one starts and splits the
         // vote. On a busy host, a candidate took 95 ms just to fsync its own vote.
         stagger_ms: 150,
+        // With less, votes from one election could arrive during the next.
         campaign_spacing_ms: 300,
         // About 100 times a normal fsync, so that a merely busy disk does not trigger a transfer.
         fsync_transfer_ms: 500,
@@ -130,7 +102,6 @@ impl Timings {
 
     /// Every timeout is long enough for a few round trips of 300 ms.
     const WAN: Self = Self {
-        preset: TimingPreset::Wan,
         heartbeat_interval_ms: 500,
         election_timeout_min_ms: 5000,
         election_timeout_max_ms: 10_000,
@@ -158,69 +129,6 @@ impl Timings {
     pub const fn evidence_wait_ms(&self) -> u64 {
         self.suspicion_poll_ms / 3
     }
-
-    /// Takes the fields that are no settings from the preset.
-    pub(super) fn completed(self) -> Self {
-        let Self { reconnect_interval_ms, suspicion_poll_ms, stagger_ms, .. } =
-            self.preset.timings();
-        Self { reconnect_interval_ms, suspicion_poll_ms, stagger_ms, ..self }
-    }
-
-    /// Checks that the timings are mutually consistent.
-    pub(super) fn check(&self, solo_after: Option<Duration>) -> Result<(), Mismatch> {
-        let min = self.election_timeout_min_ms;
-        let max = self.election_timeout_max_ms;
-        let suspect = self.suspect_after_ms();
-        Mismatch::require(
-            suspect < min,
-            format!(
-                "probe_misses * (probe_interval_ms + probe_timeout_ms) = {suspect} must be under \
-                 election_timeout_min_ms = {min}, or the election timer fires before the detector"
-            ),
-            &[
-                "timings.probe_misses",
-                "timings.probe_interval_ms",
-                "timings.probe_timeout_ms",
-                "timings.election_timeout_min_ms",
-            ],
-        )?;
-        let heartbeats = self.heartbeat_interval_ms * 3;
-        Mismatch::require(
-            heartbeats < min,
-            format!(
-                "heartbeat_interval_ms * 3 = {heartbeats} must be under election_timeout_min_ms = {min}, \
-                 or one late heartbeat starts an election"
-            ),
-            &["timings.heartbeat_interval_ms", "timings.election_timeout_min_ms"],
-        )?;
-        Mismatch::require(
-            min < max,
-            format!(
-                "election_timeout_min_ms = {min} must be under election_timeout_max_ms = \
-                 {max}, so that nodes do not campaign in lockstep"
-            ),
-            &["timings.election_timeout_min_ms", "timings.election_timeout_max_ms"],
-        )?;
-        let transfer_twice_ms = self.fsync_transfer_ms * 2;
-        let exit_ms = self.fsync_exit_ms;
-        Mismatch::require(
-            transfer_twice_ms < exit_ms,
-            format!(
-                "fsync_transfer_ms * 2 = {transfer_twice_ms} must be under \
-                 fsync_exit_ms = {exit_ms}, or a leader exits before another can take over"
-            ),
-            &["timings.fsync_transfer_ms", "timings.fsync_exit_ms"],
-        )?;
-        Mismatch::require(
-            solo_after.is_none_or(|time| time > Duration::from_millis(max)),
-            format!(
-                "solo_after = {} must be over election_timeout_max_ms = {max}, \
-                 or nodes go solo during an election",
-                format_duration_or_never(solo_after),
-            ),
-            &["solo_after", "timings.election_timeout_max_ms"],
-        )
-    }
 }
 
 impl Default for Timings {
@@ -236,6 +144,9 @@ mod tests {
     #[test]
     fn presets_leave_time_for_their_elections() {
         for timings in [TimingPreset::Lan, TimingPreset::Wan].map(TimingPreset::timings) {
+            assert!(timings.suspect_after_ms() < timings.election_timeout_min_ms);
+            // One late heartbeat must not start an election.
+            assert!(timings.heartbeat_interval_ms * 3 < timings.election_timeout_min_ms);
             // A polled voter must wait long enough for its own failure detector to fire.
             assert!(
                 timings.evidence_wait_ms() > timings.probe_interval_ms + timings.probe_timeout_ms

@@ -1,21 +1,22 @@
-//! The settings that name a node's certificates.
+//! The settings that name a node's certificate.
 
 use std::path::PathBuf;
 
-use stegcluster_platform::auth::TlsFiles;
-use stegcluster_platform::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
+use stegcluster_platform::auth::tls::read_certificate;
+use stegcluster_platform::auth::{RootCerts, TlsFiles};
 
-use crate::error::Mismatch;
+use crate::error::{Mismatch, Result};
 use crate::heading;
+use crate::layer::Layer;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct TlsSettings {
-    /// Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see `stegcluster
-    /// certs`)
+    /// Serve HTTPS to clients, with your certificate node.pem and its key node.key from this directory.
+    /// They are reloaded when they change. If there is a ca.pem, commands on this machine trust it
     #[arg(id = "tls.dir", long = "tls-dir", env = "STEGCLUSTER_TLS_DIR")]
     #[arg(value_name = "DIR", help_heading = heading::SECURITY)]
     dir: Option<PathBuf>,
-    /// Certificate of the CA of all nodes, in PEM form, instead of ca.pem in tls.dir
+    /// The CA that commands trust, in PEM form, instead of ca.pem in tls.dir
     #[arg(id = "tls.ca")]
     ca: Option<PathBuf>,
     /// This node's certificate, followed by any intermediate certificates, instead of node.pem in tls.dir
@@ -24,15 +25,21 @@ pub(super) struct TlsSettings {
     /// The private key of tls.cert, instead of node.key in tls.dir
     #[arg(id = "tls.key")]
     key: Option<PathBuf>,
-    /// Certificate for clients, if it differs from tls.cert
-    #[arg(id = "tls.client_cert")]
-    client_cert: Option<PathBuf>,
-    /// The private key of tls.client_cert
-    #[arg(id = "tls.client_key")]
-    client_key: Option<PathBuf>,
 }
 
 impl TlsSettings {
+    /// Gives each file that is not named its default in the directory.
+    fn completed(&self) -> Self {
+        let Self { dir, ca, cert, key } = self.clone();
+        let in_dir = |name: &str| dir.as_ref().map(|dir| dir.join(name));
+        Self {
+            ca: ca.or_else(|| in_dir("ca.pem")),
+            cert: cert.or_else(|| in_dir("node.pem")),
+            key: key.or_else(|| in_dir("node.key")),
+            dir,
+        }
+    }
+
     /// Returns the files without opening them, or `None` if TLS is off.
     ///
     /// # Errors
@@ -41,37 +48,43 @@ impl TlsSettings {
         if *self == Self::default() {
             return Ok(None);
         }
-        let Self { dir, ca, cert, key, client_cert, client_key } = self.clone();
+        let Self { ca, cert, key, .. } = self.completed();
         let missing = |name: &str| {
-            let cause = format!(
-                "{name} is missing: TLS needs tls.ca, tls.cert and tls.key, or tls.dir with all three"
-            );
-            Mismatch::new(
-                &["tls.client_cert", "tls.client_key", "tls.ca", "tls.cert", "tls.key"],
-                cause,
-            )
+            let cause = format!("{name} is missing: HTTPS needs tls.cert and tls.key, or tls.dir");
+            Mismatch::new(&["tls.ca", "tls.cert", "tls.key"], cause)
         };
-        let client = match (client_cert, client_key) {
-            (None, None) => None,
-            (Some(cert), Some(key)) => Some((cert, key)),
-            (Some(_), None) => return Err(missing("tls.client_key")),
-            (None, Some(_)) => return Err(missing("tls.client_cert")),
-        };
-        let in_dir = |name: &str| dir.as_ref().map(|dir| dir.join(name));
-        Ok(Some(TlsFiles {
-            ca: ca.or_else(|| in_dir(CA_CERT)).ok_or_else(|| missing("tls.ca"))?,
-            cert: cert.or_else(|| in_dir(NODE_CERT)).ok_or_else(|| missing("tls.cert"))?,
-            key: key.or_else(|| in_dir(NODE_KEY)).ok_or_else(|| missing("tls.key"))?,
-            client,
-        }))
+        let cert = cert.ok_or_else(|| missing("tls.cert"))?;
+        let key = key.ok_or_else(|| missing("tls.key"))?;
+        Ok(Some(TlsFiles { cert, key, ca }))
+    }
+}
+
+impl Layer {
+    /// Returns what a command trusts by these settings: the CA and the node's certificate, as far as this
+    /// host has them. Returns `None` if TLS is off. Blocks on the disk.
+    ///
+    /// # Errors
+    /// A path is empty, or the CA's file has no readable certificate.
+    pub fn root_certs(&self) -> Result<Option<RootCerts>> {
+        let tls = self.parse::<TlsSettings>()?.completed();
+        if tls == TlsSettings::default() {
+            return Ok(None);
+        }
+        let mut roots = RootCerts::pinned(tls.cert.as_deref().and_then(read_certificate));
+        if let Some(ca) = tls.ca.filter(|ca| ca.is_file()) {
+            let unreadable =
+                |cause: String| self.locate(Mismatch::new(&["tls.ca", "tls.dir"], cause));
+            roots.extend(RootCerts::read(&ca).map_err(|error| unreadable(error.to_string()))?);
+        }
+        Ok(Some(roots))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ServeConfig;
     use crate::resolve::{Layers, resolve};
-    use crate::{Layer, ServeConfig};
 
     fn resolved(settings: &[(&str, &str)]) -> Result<ServeConfig, String> {
         let mut flags = Layer::default();
@@ -87,9 +100,9 @@ mod tests {
         assert_eq!(resolved(&[]).unwrap().tls, None);
         let tls =
             resolved(&[("tls.dir", "/etc/{id}"), ("tls.ca", "/ca.pem")]).unwrap().tls.unwrap();
-        assert_eq!(tls.ca, PathBuf::from("/ca.pem"));
+        assert_eq!(tls.ca, Some("/ca.pem".into()));
         assert_eq!(tls.cert, PathBuf::from("/etc/n1/node.pem"));
-        assert_eq!((tls.key, tls.client), (PathBuf::from("/etc/n1/node.key"), None));
+        assert_eq!(tls.key, PathBuf::from("/etc/n1/node.key"));
     }
 
     #[test]
@@ -97,8 +110,7 @@ mod tests {
         for (settings, missing) in [
             (&[("tls.ca", "a")][..], "tls.cert is missing"),
             (&[("tls.ca", "a"), ("tls.cert", "b")], "tls.key is missing"),
-            (&[("tls.key", "a")], "tls.ca is missing"),
-            (&[("tls.dir", "a"), ("tls.client_cert", "b")], "tls.client_key is missing"),
+            (&[("tls.key", "a")], "tls.cert is missing"),
         ] {
             let error = resolved(settings).unwrap_err();
             assert!(error.contains(missing) && error.starts_with("--set: tls."), "{error}");

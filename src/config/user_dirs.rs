@@ -2,7 +2,7 @@
 //! [`UserDirs`].
 //!
 //! The user's nodes keep their data in one place, whatever the working directory is. The state directory
-//! remembers each node apart from its data, so that a lost or forgotten ledger is noticed.
+//! remembers each node apart from its data, so that commands find its peers while it is down.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -32,8 +32,8 @@ pub struct UserDirs {
     pub nodes: Option<PathBuf>,
     /// The directory with a [`LocalNode`] for each node that has run here.
     pub state: Option<PathBuf>,
-    /// The working directory.
-    pub working: Option<PathBuf>,
+    /// True under `sudo`, where these are the directories of root, and not of the person who typed.
+    pub is_sudo: bool,
 }
 
 impl UserDirs {
@@ -49,7 +49,7 @@ impl UserDirs {
         Self {
             nodes: base("XDG_DATA_HOME", ".local/share").map(|it| it.join(USER_NODES_PARENT)),
             state: base("XDG_STATE_HOME", ".local/state").map(|it| it.join("stegcluster")),
-            working: env::current_dir().ok(),
+            is_sudo: variable("SUDO_USER").is_some(),
         }
     }
 
@@ -92,7 +92,7 @@ impl UserDirs {
     pub fn remembered(&self) -> Vec<(PathBuf, LocalNode)> {
         let read = |file: PathBuf| {
             let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
-            Some((file, node))
+            node.membership.is_some().then_some((file, node))
         };
         let modified = |file: &Path| file.metadata().and_then(|it| it.modified()).ok();
         let files = self.state.iter().flat_map(|dir| entries(dir)).take(REMEMBERED_MAX);
@@ -129,11 +129,13 @@ pub struct LocalNode {
     pub advertise: String,
     /// The client addresses of the other nodes.
     pub peers: Vec<String>,
-    /// Only in the state directory, and only once the node belongs to a cluster.
+    /// Only in the state directory.
     pub membership: Option<RememberedMembership>,
     /// The absolute path of the data directory.
     pub data_dir: PathBuf,
-    /// The CA certificate, if the node uses TLS.
+    /// The certificate of the client port in DER form, if it serves HTTPS.
+    pub certificate: Option<Vec<u8>>,
+    /// The file that may have the CA of the members.
     pub ca: Option<PathBuf>,
     /// The token for admin requests. Sent only to root and the node's user, and only if the node
     /// runs without `--tokens`.
@@ -179,7 +181,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = |name| home.path().join(name);
         let user =
-            UserDirs { nodes: Some(path("nodes")), state: Some(path("state")), working: None };
+            UserDirs { nodes: Some(path("nodes")), state: Some(path("state")), is_sudo: false };
         let dirs = ["data/n1.old-1", "nodes/node-n2.old-1", "nodes/node"].map(path);
         dirs.iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
         user.remember_set_aside(&dirs[0]).unwrap();

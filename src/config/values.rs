@@ -26,10 +26,6 @@ pub fn integer<T: FromStr + Display + PartialOrd + Clone>(
     }
 }
 
-pub fn milliseconds(text: &str) -> Result<u64, String> {
-    integer(1..=limits::TIMING_MS_MAX)(text)
-}
-
 /// Parses the serde name of a variant of `T`.
 pub fn variant<T: DeserializeOwned>(text: &str) -> Result<T, ValueError> {
     T::deserialize(text.into_deserializer())

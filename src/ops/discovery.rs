@@ -1,8 +1,8 @@
 //! Cluster discovery for the client commands. Start at [`SeedServers::discover`].
 //!
-//! A command begins with the nodes that the user has named, or else with those on this host. It trusts named
-//! nodes, the user's own and those with TLS, and only they get files, names, passphrases and tokens. It
-//! uses the other members that these list as any visitor could.
+//! A command begins with the nodes that the user has named, or else with those on this host. It notes who
+//! has told each address, from which [`Server::is_trusted`] follows. It uses the untrusted members as any
+//! visitor could.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,13 +14,14 @@ use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::start_advice;
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
-use stegcluster_platform::net::{dns, own_address};
+use stegcluster_platform::net::own_address;
 use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
-    AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
+    AdminRelay, Client, ClientError, Provenance, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
     SlowRequestHook, StopSignal, Token, TransportError,
 };
 use crate::diagnosis::{ClientPort, Observations};
@@ -43,14 +44,32 @@ const RTO_VARIATIONS: f64 = 4.0;
 /// Returns the error message if discovery finds no cluster.
 fn not_found() -> String {
     format!(
-        "no node runs on this host. {}. Or name your cluster with --servers or STEGCLUSTER_CONFIG",
-        start_advice()
+        "no node runs on this host. {}. Or name your cluster with --servers, or try three nodes on this \
+         machine with `stegcluster serve --local 3`",
+        own_node_advice()
     )
 }
 
 /// Returns what to do if the user's node does not respond, without the last full stop.
 fn own_node_advice() -> String {
-    local_node::running().iter().find_map(running_node_advice).unwrap_or_else(start_advice)
+    let running = local_node::running().iter().find_map(running_node_advice);
+    running.or_else(|| start_advice(&UserDirs::of_this_process())).unwrap_or_else(|| {
+        "To start one, run `stegcluster serve` with --init, or with --id and --peers".to_owned()
+    })
+}
+
+/// Returns the certificates and CAs of those `nodes` that serve HTTPS, or `None` if none does.
+fn roots_of(nodes: &[&LocalNode]) -> Option<RootCerts> {
+    let certificates = nodes.iter().filter_map(|node| node.certificate.clone()).collect_vec();
+    if certificates.is_empty() {
+        return None;
+    }
+    let mut roots = RootCerts::pinned(certificates);
+    for ca in nodes.iter().filter_map(|node| node.ca.as_deref()).filter(|ca| ca.is_file()) {
+        // Ignore an unreadable file. A request to another member then fails, and suggests --ca.
+        roots.extend(RootCerts::read(ca).unwrap_or_default());
+    }
+    Some(roots)
 }
 
 /// Returns what to do about a `node` that runs on this host, and does not respond. Returns `None` for
@@ -103,13 +122,13 @@ pub enum DiscoveryError {
     NotOwnNode { server: String },
     /// The command needs all members, which demand a token that they must not get.
     #[error(
-        "this command uses all members, and they need your token, which goes only to your own node. Set \
-         up TLS with `stegcluster certs cluster`, or name them: --servers {servers}"
+        "this command uses all members, and they need your token, which goes only to your own node. Serve \
+         HTTPS with --tls-dir, or name them: --servers {servers}"
     )]
     MembersNeedToken { servers: String },
     #[error(
         "this command needs an admin token. Run it on the machine or in the container of a running member, as root or \
-         as the node's user. Or give the token with --token-file and --servers"
+         as the node's user. If the nodes run with --tokens, give one with --token-file and --servers"
     )]
     NoAdminToken,
     /// This host cannot reach a voter that the cluster considers healthy.
@@ -218,34 +237,38 @@ impl SeedServers {
 
     /// Returns the configured seeds or the fallback ports, without contacting them.
     pub fn unverified(&self) -> Servers {
-        let fallback = || FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
-        let seeds = self.with_credentials(self.configured.clone().unwrap_or_else(fallback));
-        seeds.trusted_if(self.configured.is_some() || self.roots.is_some())
+        self.with_credentials(self.configured.clone().unwrap_or_else(|| {
+            let fallback: Servers = FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
+            fallback.told_by(Provenance::Hearsay)
+        }))
     }
 
     fn with_credentials(&self, servers: Servers) -> Servers {
-        let servers = servers.with_token(self.token.clone());
-        match &self.roots {
-            Some(roots) => servers.with_roots(roots.clone()),
-            None => servers,
+        servers.with_token(self.token.clone()).with_roots(self.roots.clone())
+    }
+
+    /// Returns `nodes` as seeds. All run on this host, and either all or none are the user's own.
+    pub fn for_nodes(&self, nodes: &[&LocalNode]) -> Option<Servers> {
+        let addresses = nodes.iter().map(|node| &node.address);
+        if nodes.first()?.is_trusted {
+            self.seeds_at(addresses, roots_of(nodes), Provenance::OwnNode)
+        } else if self.roots.is_some() {
+            self.seeds_at(addresses, None, Provenance::Hearsay)
+        } else {
+            self.seeds_at(addresses, roots_of(nodes), Provenance::Stranger)
         }
     }
 
-    /// Returns `addresses` as seeds, with the scheme and the CA of `node`.
-    pub fn for_node<'a>(
+    /// Returns `addresses` as seeds that also trust `roots`.
+    fn seeds_at<'a>(
         &self,
-        node: &LocalNode,
-        addresses: impl Iterator<Item = &'a String>,
+        addresses: impl IntoIterator<Item = &'a String>,
+        roots: Option<RootCerts>,
+        provenance: Provenance,
     ) -> Option<Servers> {
-        let scheme = if node.ca.is_some() || self.roots.is_some() { "https" } else { "http" };
-        let parse = |address| format!("{scheme}://{address}").parse().ok();
-        let mut servers = Servers::new(addresses.filter_map(parse)).ok()?;
-        // Ignore an unreadable CA file. The first request then fails and suggests --ca.
-        if let Some(Ok(roots)) = node.ca.as_deref().filter(|ca| ca.is_file()).map(RootCerts::read) {
-            servers = servers.with_roots(roots);
-        }
-        // The CA of another user's node proves nothing.
-        Some(self.with_credentials(servers).trusted_if(node.is_trusted || self.roots.is_some()))
+        let servers =
+            Servers::new(addresses.into_iter().flat_map(|address| address.parse())).ok()?;
+        Some(self.with_credentials(servers).with_roots(roots).told_by(provenance))
     }
 
     /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then nodes that have peers.
@@ -253,7 +276,7 @@ impl SeedServers {
         let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
         let nodes = all.iter().max_set_by_key(|node| rank(node));
-        let seeds = self.for_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
+        let seeds = self.for_nodes(&nodes)?;
         let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, timeout, |_| true);
         Some(Cluster { local_nodes: all.into(), ..cluster })
     }
@@ -261,12 +284,12 @@ impl SeedServers {
     /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is still a member.
     fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
         let node = local_node::last_saved()?;
-        let peers = self.for_node(&node, node.peers.iter())?;
-        let cluster = if peers.iter().all(Server::has_tls) {
+        let peers = self.seeds_at(&node.peers, roots_of(&[&node]), Provenance::Hearsay)?;
+        let cluster = if peers.iter().all(Server::is_trusted) {
             let accept = |status: &ClusterStatus| has_member(status, &node);
-            Cluster::query(peers.trusted_if(true), SeedOrigin::LocalNode, timeout, accept)
+            Cluster::query(peers, SeedOrigin::LocalNode, timeout, accept)
         } else {
-            let own = self.for_node(&node, std::iter::once(&node.address))?;
+            let own = self.seeds_at([&node.address], None, Provenance::Hearsay)?;
             Cluster::new(own, SeedOrigin::StoppedNode(Box::new(node.clone())))
         };
         // An existing data directory suggests that the cluster is still in use. Return it even if
@@ -486,8 +509,7 @@ impl Cluster {
         self.server_at(&health::address(node, node.http_port))
     }
 
-    /// Returns the server at `address`, with the scheme of the first node that responded, and decides
-    /// whether it is trusted.
+    /// Returns the server at `address`, with the scheme of the first node that responded.
     fn server_at(&self, address: &str) -> Option<Server> {
         let first = self.responders().next()?;
         let (scheme, _) = first.url().split_once("://")?;
@@ -495,12 +517,15 @@ impl Cluster {
         let is_own = |node: &LocalNode| {
             node.is_trusted && (node.address == address || node.advertise == address)
         };
-        let is_trusted = match self.contacted().find(|known| **known == server) {
-            Some(known) => known.is_trusted(),
-            None if server.has_tls() => first.is_trusted(),
-            None => !server.is_exposed() && self.local_nodes().iter().any(is_own),
+        let provenance = match self.contacted().find(|known| **known == server) {
+            Some(known) => known.provenance(),
+            None if first.provenance() == Provenance::Stranger => Provenance::Stranger,
+            None if server.is_on_this_machine() && self.local_nodes().iter().any(is_own) => {
+                Provenance::OwnNode
+            }
+            None => Provenance::Hearsay,
         };
-        Some(server.trusted_if(is_trusted))
+        Some(server.told_by(provenance))
     }
 
     fn responders(&self) -> impl Iterator<Item = &Server> {
@@ -615,7 +640,8 @@ impl Cluster {
             });
         }
         self.best().ok_or_else(|| {
-            if let SeedOrigin::StoppedNode(_) = self.origin {
+            let is_lost = |it: &Server| it.provenance() == Provenance::OwnNode && !it.is_trusted();
+            if matches!(self.origin, SeedOrigin::StoppedNode(_)) || self.seeds.iter().all(is_lost) {
                 return DiscoveryError::OwnNodeDown { advice: own_node_advice() };
             }
             if self.failures.iter().any(|(_, error)| error.is_access_denied())
@@ -746,7 +772,7 @@ impl Cluster {
         };
         let peers = peers.into_iter().filter(|it| !self.seeds.iter().contains(it));
         let (_, responses) =
-            fetch_from_seeds(self.seeds.with_list(peers)?.trusted_if(false), timeout);
+            fetch_from_seeds(self.seeds.with_list(peers)?.told_by(Provenance::Stranger), timeout);
         let results = responses.into_iter().map(|(_, result)| result);
         let results = results.filter(|it| it.as_ref().ok().is_none_or(is_ours));
         Some(health::assess_unverified(results.collect()))
@@ -769,7 +795,7 @@ impl Cluster {
         }
         let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
         let servers = self.members().filter(|it| self.is_source(it) || is_relay(it));
-        Ok(self.readable(&servers).with_relays(relays))
+        Ok(self.with_own_roots(self.readable(&servers)).with_relays(relays))
     }
 
     /// Like [`Self::admin_servers`], but only the trusted ones.
@@ -778,7 +804,16 @@ impl Cluster {
     /// Those of [`Self::trusted`].
     pub fn private_admin_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.relays().into_iter().filter(|it| it.server.is_trusted()).collect();
-        Ok(self.readable(&self.trusted()?).with_relays(relays))
+        Ok(self.with_own_roots(self.readable(&self.trusted()?)).with_relays(relays))
+    }
+
+    /// Makes HTTPS `servers` accept the certificates of the user's nodes, so that these can be relays.
+    fn with_own_roots(&self, servers: Servers) -> Servers {
+        if !servers.iter().any(Server::has_tls) {
+            return servers;
+        }
+        let own = self.local_nodes().iter().filter(|node| node.is_trusted);
+        servers.with_roots(RootCerts::pinned(own.filter_map(|node| node.certificate.clone())))
     }
 
     /// Returns the members on this host that accept this user's admin requests. Those of another user count
@@ -787,24 +822,30 @@ impl Cluster {
         let candidate = |node: &LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
-            if node.is_trusted || self.contacted().contains(&local) {
+            if node.is_trusted {
+                let own = local.told_by(Provenance::OwnNode);
+                return own.is_trusted().then_some((own, token));
+            }
+            if self.contacted().contains(&local) {
                 return Some((local, token));
             }
             // Any local user can pose as a node. Use the address only if it is that of a member on this host.
             let listed = self.server_at(&node.advertise)?;
-            let is_here = own_address::are_own(&dns::cached(listed.address()));
+            let is_here = listed.is_on_this_machine();
             if is_here && has_member(self.best()?, node) { Some((listed, token)) } else { None }
         };
         let candidates: Vec<_> = self.local_nodes().iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
         // Allow extra time: without a local member to forward it, the admin request is rejected.
-        let mut responses =
-            fetch_statuses(servers.map(|it| it.with_token(None)), STATUS_TIMEOUT * 3);
+        let mut responses = fetch_statuses(
+            servers.map(|it| self.with_own_roots(it).with_token(None)),
+            STATUS_TIMEOUT * 3,
+        );
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
         let relay = |(server, status): (Server, StatusResult)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
-            Some(AdminRelay { node, server, token: token.clone() })
+            Some(AdminRelay::new(node, server, token.clone()))
         };
         responses.into_iter().filter_map(relay).max_set_by_key(|relay| relay.server.is_trusted())
     }
@@ -883,7 +924,8 @@ impl Cluster {
             };
             servers.push(server.clone());
         }
-        Ok(self.seeds.with_list(servers).unwrap_or_else(|| self.members()).with_relays(relays))
+        let servers = self.seeds.with_list(servers).unwrap_or_else(|| self.members());
+        Ok(self.with_own_roots(servers).with_relays(relays))
     }
 }
 
@@ -974,7 +1016,7 @@ mod tests {
         assert_eq!(trusted(&[(SECURE, true), (OTHER, true)], &[]).len(), 2);
 
         let mut foreign = cluster(&[(SECURE, true)], &[]);
-        foreign.nodes[0].0 = foreign.nodes[0].0.clone().trusted_if(false);
+        foreign.nodes[0].0 = foreign.nodes[0].0.clone().told_by(Provenance::Stranger);
         assert!(!foreign.server_at("203.0.113.5:8081").unwrap().is_trusted());
         assert!(
             foreign.trusted().unwrap_err().to_string().ends_with(&format!("--servers {SECURE}"))

@@ -97,7 +97,6 @@ fn without_text(status: ClusterStatus) -> ClusterStatus {
     let strip = |node: NodeStatus| NodeStatus {
         last_error: None,
         denied: Vec::new(),
-        secret_fingerprint: None,
         new_secret_fingerprint: None,
         version: word(node.version),
         ..node

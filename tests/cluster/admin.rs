@@ -5,6 +5,7 @@ use std::process::{Output, Stdio};
 
 use serde_json::Value;
 
+use crate::bootstrap::form_without_last_node;
 use crate::support::{BINARY, Cluster, command, commit_all};
 
 /// Runs a command against all nodes of the cluster.
@@ -153,7 +154,7 @@ fn members_are_added_and_removed_safely() {
 }
 
 #[test]
-fn bootstrap_waits_for_all_nodes_or_members_form() {
+fn bootstrap_waits_for_all_nodes_or_a_shorter_list() {
     let mut cluster = Cluster::configured(3, &[]);
     cluster.start(0);
     cluster.start(1);
@@ -165,26 +166,17 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
         });
         cluster.wait_for_log(index, missing);
     }
-    check(
-        &run(&cluster, &["status"]),
-        5,
-        &["NO QUORUM", "n3 is down", "members form --without n3"],
-    );
-    let form = |cluster: &Cluster, missing: &str| {
-        run(cluster, &["members", "form", &format!("--without={missing}")])
-    };
-    check(&form(&cluster, "n2"), 1, &["n2 is running, so the cluster cannot be formed without it"]);
-    check(&form(&cluster, "n9"), 1, &["n3 must take part, and cannot now"]);
-    let formed = form(&cluster, "n3");
-    check(&formed, 0, &["a cluster was formed without n3", "leads; the cluster can lose 0"]);
-    cluster.wait_healthy();
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", "n3 is down", "shorten"]);
+    (0..2).for_each(|index| cluster.kill(index));
+    form_without_last_node(&mut cluster);
     let early = commit_all(&[&cluster.nodes[0].client, &cluster.nodes[1].client], "early", 20);
-    check(&form(&cluster, "n3"), 1, &["belongs to a cluster, so no other one is formed"]);
 
     let [member, late] = [0, 2].map(|index| cluster.nodes[index].data_dir.clone());
     std::fs::create_dir_all(&late).unwrap();
     std::fs::copy(member.join("cluster.secret"), late.join("cluster.secret")).unwrap();
     cluster.start(2);
+    let new = format!("n3=127.0.0.1:{}", cluster.nodes[2].http_port);
+    check(&run(&cluster, &["members", "add", &new]), 0, &["n3 is a voter"]);
     cluster.wait_healthy();
     let uuid = |index: usize| cluster.nodes[index].client.status().and_then(|s| s.cluster_uuid);
     assert_eq!(uuid(0), uuid(2));
@@ -300,7 +292,8 @@ fn node_names_a_taken_port_and_a_low_limit_of_open_files() {
     let address = taken.local_addr().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
-        "ulimit -n 500; exec '{BINARY}' serve --listen {address} --data-dir '{}'",
+        "ulimit -n 500; exec '{BINARY}' serve --init --listen {address} --raft-listen 127.0.0.1:0 \
+         --data-dir '{}'",
         dir.path().join("n1").display()
     );
     let mut shell = std::process::Command::new("sh");

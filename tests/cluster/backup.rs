@@ -232,36 +232,3 @@ fn backup_does_not_overwrite_the_secret() {
         "is the cluster's secret",
     );
 }
-
-#[test]
-fn missing_or_different_secrets_are_reported_with_certificates() {
-    let (dir, [file, secret]) = paths();
-    let mut cluster = Cluster::configured(3, &[]);
-    let certs = |args: &[&str]| {
-        let mut command = std::process::Command::new(crate::support::BINARY);
-        assert!(
-            command.current_dir(&dir).arg("certs").args(args).output().unwrap().status.success()
-        );
-    };
-    certs(&["init"]);
-    fs::write(&secret, "a secret that only n2 has").unwrap();
-    cluster.nodes[1].env.push(("STEGCLUSTER_SECRET_FILE", secret.into()));
-    for index in 0..3 {
-        let node = &mut cluster.nodes[index];
-        certs(&["node", &node.name, "--host", "127.0.0.1"]);
-        node.env.push(("STEGCLUSTER_TLS_DIR", dir.path().join("certs").join(&node.name)));
-        cluster.start(index);
-    }
-    let ca = format!("--ca={}/certs/ca.pem", dir.path().display());
-    // The text has only the first warning, which is about the file of n2.
-    let warns =
-        |it: &Cluster| run(it, &["status", "--json", &ca]).1.contains("on n2; none on n1, n3");
-    cluster.wait("`status` warns", |it| warns(it).then_some(()));
-    expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "different secrets");
-    assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
-    let image = dir.path().join("image.png");
-    fs::write(&image, stegcluster_stego::default_cover()).unwrap();
-    let out = format!("--out={}", dir.path().display());
-    expect_output(&cluster, &["mark", image.to_str().unwrap(), "--for=anna", &out, &ca], 0, "anna");
-    expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "no secret to seal");
-}

@@ -75,9 +75,9 @@ fn load_state(dir: &Path) -> Result<DiskState, String> {
         DataDirError::OtherNode { .. } => error.to_string(),
         error => panic!("{error}"),
     })?;
-    let promises: Option<serde_json::Value> =
+    let bootstrap: Option<serde_json::Value> =
         datadir.load("bootstrap.json").map_err(|error| error.to_string())?;
-    let metadata = format!("{:?} {promises:?}", datadir.identity());
+    let metadata = format!("{:?} {bootstrap:?}", datadir.identity());
     let expected = RequiredFiles { store: true, seq_file: true };
     let store = RocksStore::open_requiring(&datadir.store(), expected).map_err(|error| {
         assert!(error.is_corruption(), "{error}");

@@ -4,11 +4,10 @@ use std::fs;
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
-use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::{Lane, Link, LinkPool};
+use stegcluster_config::datadir::DataDir;
 use stegcluster_platform::auth::{Keyring, PeerAuth};
-use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::rt::RaftRt;
 use tokio::runtime::Runtime;
@@ -91,64 +90,55 @@ fn only_the_node_at_the_configured_address_becomes_a_founder() {
         let mut cluster = Cluster::on_hosts(&vec![Host { ip: ip.into(), netns: None }; 3], &[]);
         (1..3).for_each(|index| cluster.start(index));
         let _impostor = start_impostor(&cluster);
-        wait_for_rejection(&cluster, "cannot reach n1 at the address in its --peers");
+        wait_for_rejection(&cluster, "n1 and each of them must reach each other");
         cluster.start(0);
         cluster.wait_healthy();
         wait_for_rejection(&cluster, "a node list admits nobody");
     }
 }
 
+/// Starts all nodes but the last, with a list that leaves it out. Waits for their cluster.
+pub fn form_without_last_node(cluster: &mut Cluster) {
+    let last = cluster.nodes.pop().unwrap();
+    (0..cluster.nodes.len()).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    cluster.nodes.push(last);
+}
+
 #[test]
 fn listed_node_that_is_no_founder_needs_a_credential() {
     let mut cluster = Cluster::configured(3, &[]);
-    (1..3).for_each(|index| cluster.start(index));
-    cluster.wait("n2 and n3 form a cluster", |cluster| {
-        let formed = cluster.nodes[1].client.post("/admin/form", &[], br#"{"without":["n1"]}"#);
-        formed.ok().filter(|reply| reply.status == 200)
-    });
-    cluster.caught_up(1);
-    cluster.start(0);
-    assert_eq!(cluster.wait_exit(0), Some(2));
+    // The late node is n1, which would found the cluster of the whole list.
+    cluster.nodes.rotate_left(1);
+    form_without_last_node(&mut cluster);
+    // The members get the whole list too.
+    (0..2).for_each(|index| cluster.kill(index));
+    (0..2).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    cluster.start(2);
+    assert_eq!(cluster.wait_exit(2), Some(2));
 
-    // An attacker sends the request all the same.
+    // An attacker sends the requests all the same.
     let runtime = Runtime::new().unwrap();
-    let addr = format!("127.0.0.1:{}", cluster.nodes[0].raft_port);
+    let addr = format!("127.0.0.1:{}", cluster.nodes[2].raft_port);
+    let instance = DataDir::peek(&cluster.nodes[2].data_dir).unwrap().unwrap().instance;
     let request = json!({
-        "name": "n1", "instance": clock::uuid_v4(), "http_addr": addr, "raft_addr": addr,
+        "name": "n1", "instance": instance, "http_addr": addr, "raft_addr": addr,
         "cluster_name": "stegcluster",
     });
-    for member in &cluster.nodes[1..] {
-        let link = anonymous_link(&runtime, "n1", member.raft_port);
-        let response =
-            runtime.block_on(link.call::<_, Value>("/bootstrap/join", &request, TIMEOUT));
-        assert!(response.unwrap_err().to_string().contains("only a credential admits a node"));
+    for member in &cluster.nodes[..2] {
+        let call = |path: &'static str, body: &Value| {
+            let link = anonymous_link(&runtime, "n1", member.raft_port);
+            runtime.block_on(link.call::<_, Value>(path, body, TIMEOUT))
+        };
+        assert_eq!(call("/bootstrap/fetch", &request["instance"]).unwrap(), Value::Null);
+        let refusal = call("/bootstrap/join", &request).unwrap_err().to_string();
+        assert!(refusal.contains("only an invitation or the secret admits a node"), "{refusal}");
     }
 
-    let [secret, copy] = [1, 0].map(|index| cluster.nodes[index].data_dir.join("cluster.secret"));
+    let [secret, copy] = [0, 2].map(|index| cluster.nodes[index].data_dir.join("cluster.secret"));
     assert!(!copy.exists());
     fs::copy(secret, copy).unwrap();
-    cluster.start(0);
-    cluster.wait_healthy();
-}
-
-/// An attacker can skip the prepare request, and can use the name of a running node.
-#[test]
-fn forged_paxos_requests_are_rejected() {
-    let mut cluster = Cluster::configured(3, &[]);
-    (1..3).for_each(|index| cluster.start(index));
-    cluster.wait("n2 and n3 run", |cluster| cluster.own_status(1).and(cluster.own_status(2)));
-    let runtime = Runtime::new().unwrap();
-    for name in ["n1", "n2", "n3", "n9"] {
-        let link = anonymous_link(&runtime, name, cluster.nodes[1].raft_port);
-        let ballot = json!({ "round": 1_000_000, "proposer": name });
-        let config = json!({ "cluster": clock::uuid_v4(), "founders": [] });
-        let accept = json!({ "ballot": ballot, "config": config });
-        for (path, message) in [("/bootstrap/prepare", ballot), ("/bootstrap/accept", accept)] {
-            let request = (clock::uuid_v4(), message);
-            let vote = runtime.block_on(link.call::<_, Value>(path, &request, TIMEOUT));
-            assert!(matches!(vote, Err(PeerError::Rejected { status: 403, .. })), "{vote:?}");
-        }
-    }
-    cluster.start(0);
+    cluster.start(2);
     cluster.wait_healthy();
 }

@@ -30,8 +30,9 @@ fn on_shared_machines(test: impl FnOnce(&mut Machines)) {
 /// Returns the examples in the help of `command` and its subcommands, each as one line.
 fn examples(command: &clap::Command) -> BTreeSet<String> {
     let helps = [command.get_after_help(), command.get_after_long_help()];
+    let join_lines = |help: String| help.replace("\\\n", "").replace("&&\n", "&&");
     let helps: Vec<String> =
-        helps.iter().flatten().map(|help| help.to_string().replace("\\\n", "")).collect();
+        helps.iter().flatten().map(|help| join_lines(help.to_string())).collect();
     let own = helps.iter().flat_map(|help| help.lines().skip(1)).map(|line| line.trim().to_owned());
     own.chain(command.get_subcommands().flat_map(examples)).collect()
 }
@@ -63,7 +64,8 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         }
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
         // An unrelated node listens on the default port.
-        machines.start_node("n3", &format!("{AS_NOBODY} stegcluster serve --data-dir other"));
+        machines
+            .start_node("n3", &format!("{AS_NOBODY} stegcluster serve --init --data-dir other"));
         machines.wait("n3", "curl -sf localhost:8081/readyz", 0, &[]);
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
         machines.check("n3", "stegcluster kill-leader", 5, &["different clusters", "--servers"]);
@@ -169,15 +171,27 @@ fn commands_report_lost_quorum_despite_unreachable_hosts() {
 fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
     on_shared_machines(|machines| {
         let drill = "stegcluster failover-drill --iterations 1";
+        // A node whose cluster never formed counts as no node.
+        machines.start_listed_node("n1");
+        machines.wait("n1", "stegcluster status", 5, &["waiting for"]);
+        assert!(machines.stop_nodes("n1"));
+        for command in ["status", "bench --clients 2 --reqs 5", "kill-leader"] {
+            let parts = ["no node runs on this host", "`stegcluster serve --local 3`"];
+            machines.check("n1", &format!("stegcluster {command}"), 4, &parts);
+        }
         machines.check("n1", drill, 0, &["target: 3 temporary nodes", "PASS"]);
         let configured =
             format!("echo 'nodes: {{n1: \"127.0.0.1:1\"}}' > c; STEGCLUSTER_CONFIG=c {drill}");
         machines.check("n1", &configured, 4, &["cannot reach the cluster"]);
 
         // A member has run on this host, and now no node responds.
-        machines.start_listed_node("n2");
-        machines.wait("n2", "stegcluster status", 5, &["waiting for"]);
-        machines.kill_nodes("n2");
+        for id in ["n2", "n3"] {
+            let line = format!("stegcluster serve --id {id} --peers n2=10.0.0.2,n3=10.0.0.3");
+            machines.start_node(id, &line);
+        }
+        machines.wait_healthy("n2");
+        assert!(machines.stop_nodes("n2"));
+        machines.kill_nodes("n3");
         machines.check("n2", drill, 4, &["your own node does not respond"]);
 
         // Five nodes tolerate the loss of the leader while another node is down.
@@ -233,7 +247,7 @@ fn discovery_sends_no_token_to_the_node_of_another_user() {
         machines.check("n1", "echo admin me token-0123456789ab > tokens; chmod 644 tokens", 0, &[]);
         machines.start_node(
             "n1",
-            &format!("{AS_NOBODY} stegcluster serve --tokens tokens --data-dir data"),
+            &format!("{AS_NOBODY} stegcluster serve --init --tokens tokens --data-dir data"),
         );
         let list = "env STEGCLUSTER_TOKEN=token-0123456789ab stegcluster records list";
         machines.wait("n1", &format!("{AS_NOBODY} {list}"), 0, &[]);
@@ -252,24 +266,22 @@ fn node_names_files_that_root_left_behind() {
     on_shared_machines(|machines| {
         let serve = format!("{AS_NOBODY} stegcluster serve");
         machines.check("n1", "mkdir -p .local/share", 0, &[]);
-        machines.start_node("n1", "stegcluster serve");
+        machines.start_node("n1", "stegcluster serve --init");
         machines.wait_healthy("n1");
         assert!(machines.stop_nodes("n1"));
         let parent = machines.home("n1").join(".local/share/stegcluster").display().to_string();
         let check_in_parent =
-            |script| machines.check("n1", &format!("cd {parent}; {script}"), 0, &[]);
-        let advice = format!("sudo chown -R 65534 {parent}");
-        for (setup, cause) in [
-            ("true", "stegcluster belongs to root"),
-            ("chown 65534 .", "stegcluster/node belongs to root"),
-            ("chown -R 65534 .; chown 0 node/store/CURRENT", "CURRENT belongs to root"),
-        ] {
+            |script: &str| machines.check("n1", &format!("cd {parent}; {script}"), 0, &[]);
+        for setup in ["true", "chown 65534 ."] {
             check_in_parent(setup);
-            machines.check("n1", &serve, 2, &[cause, &advice]);
+            machines.check("n1", &serve, 2, &[&parent, "Permission denied", "sudo chown -R"]);
         }
-        check_in_parent("chown -R 65534 node; chmod 400 node/store.seq");
-        machines.check("n1", &serve, 2, &["store.seq", &format!("chmod -R u+rwX {parent}/node")]);
-        check_in_parent("chmod -R u+rwX node");
+        // The node must not take an unreadable file for a corrupt one.
+        for file in ["store/CURRENT", "store.seq"] {
+            check_in_parent(&format!("chown -R 65534 .; chown 0 node/{file}"));
+            machines.check("n1", &serve, 2, &[file, "Permission denied"]);
+        }
+        check_in_parent("chown -R 65534 .");
 
         // Root could use these files, but their owner may have planted them.
         machines.check("n1", "stegcluster serve", 2, &["stegcluster belongs to user 65534"]);
@@ -278,7 +290,7 @@ fn node_names_files_that_root_left_behind() {
         for flags in
             ["--data-dir other", "--data-dir new --cluster-secret-file other/cluster.secret"]
         {
-            let line = format!("stegcluster serve {flags}");
+            let line = format!("stegcluster serve --init {flags}");
             machines.check("n1", &line, 2, &["other/cluster.secret belongs to user 65534"]);
         }
         machines.start_node("n1", &serve);
@@ -296,21 +308,23 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
             assert!(machines.stop_nodes("n1"));
             status.cluster_uuid
         };
-        let first = ledger_of(machines, "stegcluster serve --data-dir project/data/n1");
+        let first = ledger_of(machines, "stegcluster serve --init --data-dir project/data/n1");
         let advice = machines.advice("n1", "stegcluster status", "serve");
         assert_eq!(ledger_of(machines, &advice), first);
         machines.check_refused("n1", "stegcluster serve", &advice);
-        machines.check_refused("n1", "stegcluster serve", "begins no second ledger");
 
         machines.check("n1", "stegcluster start-over", 0, &["project/data/n1 stays as it is"]);
-        machines.check_refused("n1", "env -C project stegcluster serve", "add --data-dir");
-        let second = ledger_of(machines, "stegcluster serve");
+        let init = "stegcluster serve --init";
+        let second = ledger_of(machines, init);
         assert_ne!(second, first);
-        assert_eq!(ledger_of(machines, "env -C project stegcluster serve"), second);
+        for line in [init, "env -C project stegcluster serve"] {
+            assert_eq!(ledger_of(machines, line), second);
+        }
         machines.check_refused("n1", "env XDG_DATA_HOME=$PWD/snap stegcluster serve", "--data-dir");
 
         machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
         machines.check("n1", "test -f .local/share/stegcluster/node.old-*/identity.json", 0, &[]);
-        assert_ne!(ledger_of(machines, "stegcluster serve"), second);
+        machines.check_refused("n1", "stegcluster serve", init);
+        assert_ne!(ledger_of(machines, init), second);
     });
 }

@@ -1,56 +1,13 @@
 //! Tests the metrics that alerts use, and the container health check.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::path::Path;
-
-use stegcluster_platform::auth::RootCerts;
-use stegcluster_platform::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY};
 use stegcluster_platform::clock;
 
-use crate::support::{Cluster, tls_handshake};
+use crate::support::Cluster;
 
 /// Returns the value of a node's metric `stegcluster_NAME`.
 pub fn metric(cluster: &Cluster, index: usize, name: &str) -> Option<f64> {
     let text = String::from_utf8(cluster.nodes[index].client.get("/metrics").ok()?.body).ok()?;
     text.split_once(&format!("\nstegcluster_{name} "))?.1.lines().next()?.parse().ok()
-}
-
-fn issue(ca: &CertAuthority, dir: &Path, days: u32) {
-    let issued = ca.node(&"n1".parse().unwrap(), &[], days).unwrap();
-    std::fs::write(dir.join(NODE_KEY), issued.key.as_bytes()).unwrap();
-    std::fs::write(dir.join(NODE_CERT), issued.cert).unwrap();
-}
-
-/// Starts a node whose CA is valid for 100 days, and whose certificate is valid for one day.
-fn node_with_tls(dir: &Path) -> (Cluster, CertAuthority) {
-    let (ca, issued) = CertAuthority::new("test", 100).unwrap();
-    std::fs::write(dir.join(CA_CERT), issued.cert).unwrap();
-    issue(&ca, dir, 1);
-    let mut cluster = Cluster::configured(1, &[&format!("tls.dir={}", dir.display())]);
-    cluster.start(0);
-    (cluster, ca)
-}
-
-#[test]
-fn metrics_show_the_expiry_of_certificates_and_follow_a_renewal() {
-    let dir = tempfile::tempdir().unwrap();
-    let (cluster, ca) = node_with_tls(dir.path());
-    let roots = RootCerts::read(&dir.path().join(CA_CERT)).unwrap();
-    let expires_in = |label: &str, days: f64| {
-        let stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].http_port)).ok()?;
-        let mut stream = tls_handshake(&roots, stream).ok()?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text).ok()?;
-        let series = format!("expiry_timestamp_seconds{{certificate=\"{label}\"}} ");
-        let expiry: f64 = text.split_once(&series)?.1.lines().next()?.parse().ok()?;
-        let left = (expiry - clock::unix_ms() as f64 / 1e3) / 86_400.0;
-        ((left - days).abs() <= 1.0).then_some(())
-    };
-    cluster.wait("both expiries show", |_| expires_in("node", 1.0).and(expires_in("ca", 100.0)));
-    issue(&ca, dir.path(), 50);
-    cluster.wait("the new expiry shows", |_| expires_in("node", 50.0));
 }
 
 #[cfg(target_os = "linux")]

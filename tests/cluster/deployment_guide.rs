@@ -191,7 +191,7 @@ fn bare_laptops_get_the_program_and_pass_the_four_tests() {
             machines.check(machine, "stegcluster --version", 127, &[]);
         }
         let download = "curl -so /dev/null -w '%{http_code}' 10.0.0.1:8081/cluster/program";
-        machines.start_node("n1", "stegcluster serve --init");
+        machines.start_node("n1", "stegcluster serve --init --listen 0.0.0.0");
         assert_single_node_leads(machines);
         machines.check("n2", download, 0, &["404"]);
 

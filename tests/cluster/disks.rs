@@ -344,7 +344,7 @@ fn single_node_rejects_corrupt_data_and_explains_recovery() {
         assert_eq!(cluster.wait_exit(0), Some(8));
     }
     let log = cluster.nodes[0].log();
-    for part in ["corrupt or lost", "stegcluster backup restore", "--accept-corruption"] {
+    for part in ["corrupt or lost", "serve --init, backup restore", "--accept-corruption"] {
         assert!(log.contains(part), "{part}: {log}");
     }
     let dir = format!("--data-dir={}", data_dir.display());

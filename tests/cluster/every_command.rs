@@ -38,17 +38,15 @@ fn arguments(command: &str) -> &'static str {
         "backup create" => "--out new.jsonl --force",
         "backup restore" | "backup verify" => "old.jsonl",
         "bench" => "--clients 1 --reqs 2 --cover photo.jpg",
-        "certs show" => "certs/ca.pem",
-        "certs cluster" => "--peers n1=10.0.0.1 --dir cluster-certs",
-        "certs node" => "n1 --host 10.0.0.1",
         "embed" => "note.txt --out new.png --force",
         "extract" => "old.png --out new.txt --force",
         "failover-drill" => "--iterations 1 --faults transfer",
         "kill-leader" => "--wait",
         "mark" => "photo.jpg --for Ida --force",
         "members add" => "n4=10.0.0.4 --timeout 300ms",
-        "members form" => "--without n3",
-        "members invite" | "members remove" => "n4",
+        "members invite" => "n4",
+        // A concurrent command may invite n4 again, and then this one waits in vain.
+        "members remove" => "n4 --timeout 300ms",
         "records forget" => "--for Ben --yes",
         "records get" => "old",
         "recover" => "--dry-run",
@@ -61,7 +59,7 @@ fn arguments(command: &str) -> &'static str {
 fn make_files(machines: &Machines) {
     let script = "mkdir empty; echo meet at noon > note.txt
                   stegcluster embed note.txt --out old.png
-                  curl -sSf -o /dev/null -H 'Idempotency-Key: old' -F file=x localhost:8081/api/v1/embed
+                  curl -sSf -o /dev/null -H 'Idempotency-Key: old' -F file=x 10.0.0.1:8081/api/v1/embed
                   stegcluster backup create --out old.jsonl";
     machines.check("n1", script, 0, &["written to"]);
 }
@@ -171,6 +169,27 @@ fn no_command_believes_a_device_at_the_address_of_a_member() {
 }
 
 #[test]
+fn no_command_connects_to_the_next_owner_of_the_own_nodes_address() {
+    on_machines(3, &[], |machines| {
+        machines.start_node("n1", "stegcluster serve --init --listen 10.0.0.1");
+        machines.wait_for_output("n1", "stegcluster status", "healthy:");
+        make_files(machines);
+        let requests = start_lying_device(machines);
+        machines.set_address("n1", "10.0.0.5");
+        machines.set_address("n3", "10.0.0.1");
+
+        let text = run_cluster_commands(machines);
+        assert!(
+            text.contains("mark: exit 4") && text.contains("no longer has its address"),
+            "{text}"
+        );
+        assert_eq!(*requests.lock().unwrap(), [""; 0]);
+        // The device does respond at that address.
+        assert!(machines.transcript("n1", "stegcluster status --servers 10.0.0.1").has(LIE));
+    });
+}
+
+#[test]
 fn load_outlasts_the_own_node_and_a_firewall_is_named() {
     on_machines(3, &[], |machines| {
         form(machines);
@@ -217,8 +236,6 @@ fn every_command_fails_if_its_result_is_lost() {
         for command in commands(|_| true) {
             let line = format!("{command} {}", arguments(&command));
             match command.as_str() {
-                // A cluster that has formed rejects it, so it has no result.
-                "members form" => {}
                 // A development build has no reader. `make reader-test` checks this instead.
                 "reader" => {}
                 // It needs a stopped node.

@@ -177,10 +177,10 @@ fn getting_started_examples_work() {
         let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED).len();
         assert!(commands >= 16, "only {commands} blocks of commands were found");
 
-        // With its certificate, a laptop that has lost its data needs no invitation.
+        // With the secret file, a laptop that has lost its data needs no invitation.
         assert!(machines.stop_nodes("n3"));
         assert!(machines.run("n3", "rm -r ~/.local/share/stegcluster").status.success());
-        machines.start_node("n3", "stegcluster serve");
+        machines.start_node("n3", "stegcluster serve --id n3");
         let script =
             "stegcluster status --json | jq -e '.can_lose == 1 and .nodes[2].raft_id == 4'";
         let is_back = poll(TIMEOUT, || machines.run("n3", script).status.success().then_some(()));

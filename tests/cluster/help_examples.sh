@@ -30,6 +30,7 @@ start_members() { for id in "$@"; do start --id "$id" --peers "$PEERS" --data-di
 start_cluster() { start_members n1 n2 n3; await stegcluster status; }
 # shellcheck disable=SC2046 # a list of process ids
 stop_all() { kill $(jobs -p) 2> /dev/null; wait; }
+begin_ledger() { start --init; await stegcluster status; stop_all; }
 
 start_n4() {
   mkdir -m 700 data/n4
@@ -38,8 +39,11 @@ start_n4() {
 }
 
 start_with_tls() {
-  stegcluster certs node n1 --host 127.0.0.1 --out tls
-  start --tls-dir tls
+  mkdir tls
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=stegcluster \
+    -addext subjectAltName=IP:127.0.0.1 -keyout tls/node.key -out tls/node.pem
+  cp tls/node.pem ca.pem
+  start --init --tls-dir tls
   await stegcluster status --ca ca.pem
 }
 
@@ -52,7 +56,7 @@ on_terminal() {
 has_own_nodes() {
   case $1 in
     *--print-config) false ;;
-    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *' certs '* | *--ca\ * | *--local\ *) true ;;
+    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
 }
@@ -68,8 +72,8 @@ run() {
       kill $!
       wait $!
       return ;;
-    *' serve --init'*) bash -c "$example --print-config --listen 127.0.0.1"; return ;;
     *' serve'*)
+      if [[ $example = *' serve' ]]; then begin_ledger; fi
       eval "exec $example" &
       await listens '( sport >= :8081 and sport <= :8083 )'
       kill $!
@@ -77,13 +81,10 @@ run() {
       return ;;
     *' -p '*) on_terminal "$example" 'otter pylon gravel mitten saffron\n' 'Passphrase' 'Repeat the passphrase'; return ;;
     *--watch*) on_terminal "$example" '\003' 'can lose' || [ $? = 130 ]; return ;;
-    *'certs init'* | *'certs cluster'*) rm -r certs ;;
-    *'certs node'*) rm -r certs/n1 ;;
     *' recover --data-dir'* | *' start-over --data-dir'*) start_cluster; stop_all ;;
     *' recover '*) start_cluster; stop_all; export STEGCLUSTER_DATA_DIR=data/n1 ;;
-    *' start-over') start; await stegcluster status; stop_all ;;
+    *' start-over') begin_ledger ;;
     *--ca\ *) start_with_tls ;;
-    *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
     *'members invite') start_cluster; example+=' n4' ;;
     *'members remove'* | *'members invite'*) start_cluster ;;
     *'members add'*) start_cluster; start_n4 ;;
@@ -125,9 +126,6 @@ make_files() {
   printf 'anna\nbob\n' > newsrooms.txt
   printf 'nodes:\n  n1: 127.0.0.1:8081\n  n2: 127.0.0.1:8082\n  n3: 127.0.0.1:8083\n' > cluster.yaml
   echo 0123456789abcdef0123456789abcdef > token
-  stegcluster certs init
-  stegcluster certs node n1 --host 127.0.0.1
-  cp certs/ca.pem .
 }
 
 # Makes the files that need the shared cluster.

@@ -13,6 +13,8 @@ use crate::netns::{address, in_netns};
 use crate::support::TIMEOUT;
 
 const PEERS: &str = "--peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
+/// The line of the laptop that invites the others.
+const INIT: &str = "stegcluster serve --init --listen 0.0.0.0";
 /// The data directory of a laptop, below its home directory.
 const NODE_DIR: &str = ".local/share/stegcluster/node";
 /// `ETH_P_ALL` in network byte order: a packet socket with this protocol gets every frame.
@@ -26,26 +28,27 @@ enum WayIn {
     Invitations,
     /// The guide's list, with its three ports.
     NodeList,
+    /// A single node makes `photo.Eva.jpg`, gets the list, and follows the advice of the refusal.
+    SingleNode,
 }
 
 impl WayIn {
     /// Forms a cluster, and returns the line that each laptop has run.
     fn form(self, machines: &mut Machines) -> Vec<String> {
         match self {
-            Self::Invitations => {
-                [vec!["stegcluster serve --init".to_owned()], form(machines)].concat()
-            }
+            Self::Invitations => [vec![INIT.to_owned()], form(machines)].concat(),
             Self::NodeList => {
                 FOUNDERS.iter().for_each(|machine| machines.start_listed_node(machine));
                 machines.wait_formed();
                 FOUNDERS.iter().map(|machine| machines.serve_line(machine)).collect()
             }
+            Self::SingleNode => grow_single_node(machines),
         }
     }
 
     fn http_port(self, machines: &Machines, machine: &str) -> u16 {
         match self {
-            Self::Invitations => 8081,
+            Self::Invitations | Self::SingleNode => 8081,
             Self::NodeList => machines.http_port(machine),
         }
     }
@@ -95,13 +98,34 @@ pub fn invite(machines: &Machines, args: &str) -> Vec<String> {
 
 /// Forms a cluster with four commands. Returns the lines of n2 and n3.
 pub fn form(machines: &mut Machines) -> Vec<String> {
-    machines.start_node("n1", "stegcluster serve --init");
+    machines.start_node("n1", INIT);
     machines.wait_for_output("n1", "stegcluster status", "healthy:");
     let lines = invite(machines, "");
     machines.start_node("n2", &lines[0]);
     machines.start_node("n3", &lines[1]);
     machines.wait_formed();
     lines
+}
+
+fn grow_single_node(machines: &mut Machines) -> Vec<String> {
+    machines.start_node("n1", "stegcluster serve --init");
+    machines.wait_healthy("n1");
+    machines.check("n1", "stegcluster mark photo.jpg --for Eva", 0, &["photo.Eva.jpg"]);
+    machines.check("n2", "curl -s 10.0.0.1:8081/healthz", 7, &[]);
+    machines.check("n1", "stegcluster members invite", 1, &["--listen 0.0.0.0"]);
+    assert!(machines.stop_nodes("n1"));
+
+    // The user runs the first two commands that the refusal names.
+    let refusal = machines.check_refused("n1", &machines.serve_line("n1"), "is a single node");
+    let commands: Vec<&str> = refusal.split('`').skip(1).step_by(2).collect();
+    machines.start_node("n1", commands[0]);
+    machines.wait_healthy("n1");
+    let invitations = machines.check("n1", &format!("{} 2>/dev/null", commands[1]), 0, &[]);
+    for (machine, line) in ["n2", "n3"].into_iter().zip(invitations.lines()) {
+        machines.start_node(machine, line);
+    }
+    machines.wait_formed();
+    [commands[0]].into_iter().chain(invitations.lines()).map(str::to_owned).collect()
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
@@ -275,9 +299,7 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
     stop_founders(machines);
     machines.check("n1", &format!("rm -r {NODE_DIR}"), 0, &[]);
     let advice = machines.advice("n1", "stegcluster status", "members invite");
-    for line in [&lines[0], "stegcluster serve", "stegcluster serve --peers n1=10.232.7.10"] {
-        machines.check_refused("n1", line, &advice);
-    }
+    machines.check_refused("n1", "stegcluster serve", &advice);
     machines.start_node("n2", "stegcluster serve");
     machines.start_node("n3", "stegcluster serve");
     paste_invitation(machines, &advice, "n2", "n1");
@@ -292,6 +314,62 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
     let row = format!("n2 10.232.7.20:{}", way.http_port(machines, "n2"));
     machines.wait("n1", "stegcluster status", 0, &[&row]);
     machines.check("n2", "stegcluster trace photo.Ida.jpg", 0, &["made for Ida"]);
+}
+
+#[test]
+fn our_own_advice_keeps_the_ledger_of_a_single_node_that_grows() {
+    on_machines(3, &[], |machines| {
+        our_own_advice_keeps_the_ledger(machines, WayIn::SingleNode);
+        machines.check("n1", "stegcluster trace photo.Eva.jpg", 0, &["made for Eva"]);
+    });
+}
+
+#[test]
+fn sudo_neither_begins_a_second_ledger_nor_claims_to_start_over() {
+    on_machines(1, &[], |machines| {
+        machines.start_node("n1", INIT);
+        let ledger = machines.wait_healthy("n1").cluster_uuid;
+        assert!(machines.stop_nodes("n1"));
+
+        let sudo = "env HOME=$PWD/root SUDO_USER=anna stegcluster";
+        machines.check("n1", "mkdir root", 0, &[]);
+        machines.check_refused("n1", &format!("{sudo} serve"), "Leave out sudo");
+        machines.check("n1", &format!("{sudo} start-over"), 1, &["Leave out sudo"]);
+        assert_eq!(machines.check("n1", "ls -A root", 0, &[]), "");
+
+        machines.start_node("n1", "stegcluster serve");
+        assert_eq!(machines.wait_healthy("n1").cluster_uuid, ledger);
+    });
+}
+
+#[test]
+fn laptops_begin_no_ledgers_of_their_own_if_the_third_comes_a_day_late() {
+    on_machines(3, &[], |machines| {
+        machines.start_listed_node("n1");
+        machines.start_listed_node("n2");
+        machines.wait_logged(&["discovered peer n1", "discovered peer n2"]);
+        stop_founders(machines);
+
+        machines.start_listed_node("n3");
+        for machine in ["n1", "n2"] {
+            machines.check_refused(machine, "stegcluster serve", "--peers");
+            machines.start_listed_node(machine);
+        }
+        machines.wait_formed();
+    });
+}
+
+#[test]
+fn laptop_on_another_hotspot_than_its_list_is_told_its_address() {
+    on_machines(1, &[], |machines| {
+        machines.set_address("n1", "192.168.43.51");
+        machines.check("n1", "ip route add default via 192.168.43.1", 0, &[]);
+        machines.start_listed_node("n1");
+        let fact = format!("this machine has 192.168.43.51, not {}", address(0));
+        for script in ["cat log", "stegcluster status"] {
+            machines.wait_for_output("n1", script, &fact);
+        }
+    });
 }
 
 fn laptops_follow_new_addresses_and_a_guest_inherits_no_rights(
@@ -377,17 +455,15 @@ fn two_members_need_both_disks_and_a_recovery_admits_no_guest(machines: &mut Mac
 fn laptop_that_was_restored_from_before_the_invitations_does_not_lead() {
     on_machines(3, &[], |machines| {
         // A single node keeps its ledger when it invites others.
-        machines.start_node("n1", "stegcluster serve");
+        machines.start_node("n1", INIT);
         machines.wait_for_output("n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
         assert!(machines.stop_nodes("n1"));
         machines.check("n1", "cp -a .local snapshot", 0, &[]);
         form(machines);
 
-        // The machine itself notices an older data directory. Only the peers notice an older home directory.
+        // The peers tell the node that its data is outdated.
         assert!(machines.stop_nodes("n1"));
-        machines.check("n1", "rm -r .local/share; cp -a snapshot/share .local", 0, &[]);
         let cause = "from before the other members joined";
-        machines.check_refused("n1", "stegcluster serve", cause);
         machines.check("n1", "rm -r .local; cp -a snapshot .local", 0, &[]);
         let line = "stegcluster serve --init";
         machines.check("n1", &format!("timeout 60 {line}"), 7, &[cause]);
@@ -423,13 +499,14 @@ fn one_command_leads_from_a_trial_to_three_laptops() {
             machines.start_node("n1", &format!("stegcluster serve --id {id} {local}"));
         }
         machines.wait("n1", "stegcluster status", 0, &["can lose 1 more"]);
-        machines.start_node("n2", "stegcluster serve");
+        machines.start_node("n2", "stegcluster serve --init");
         machines.wait_healthy("n2");
         stop_founders(machines);
-        for machine in ["n1", "n2"] {
+        for (machine, cause) in [("n1", "another cluster"), ("n2", "is a single node")] {
             let line = format!("stegcluster serve --id {machine} {PEERS}");
-            let refusal = machines.check_refused(machine, &line, "another cluster");
-            machines.check(machine, refusal.split('`').nth(1).unwrap(), 0, &["node.old-"]);
+            machines.check_refused(machine, &line, cause);
+            let advice = machines.advice(machine, &line, "start-over");
+            machines.check(machine, &advice, 0, &["node.old-"]);
             machines.start_node(machine, &line);
         }
         machines.start_node(
@@ -502,7 +579,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
 #[test]
 fn node_invites_further_members_to_its_own_machine() {
     on_machines(1, &[], |machines| {
-        machines.start_node("n1", "stegcluster serve --init --listen 127.0.0.1:8081");
+        machines.start_node("n1", "stegcluster serve --init");
         machines.wait_for_output("n1", "stegcluster status", "healthy");
         for (port, line) in (8082..).zip(invite(machines, "n2 n3")) {
             machines.start_node("n1", &format!("{line} --listen 127.0.0.1:{port}"));
@@ -515,7 +592,7 @@ fn node_invites_further_members_to_its_own_machine() {
 fn binary_that_is_not_static_is_never_offered() {
     on_machines(2, &[], |machines| {
         let download = "curl -s 10.0.0.1:8081/cluster/program";
-        machines.start_node("n1", "stegcluster serve --init");
+        machines.start_node("n1", INIT);
         machines.wait_healthy("n1");
         machines.check("n1", "stegcluster members invite --install", 1, &["is not static"]);
         machines.check("n2", download, 0, &["only while an invitation is open"]);

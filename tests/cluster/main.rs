@@ -11,6 +11,7 @@
 
 mod admin;
 mod admin_origin;
+mod admin_token;
 mod backup;
 mod bench;
 #[cfg(target_os = "linux")]
@@ -38,6 +39,7 @@ mod full_disk;
 #[cfg(target_os = "linux")]
 mod guide;
 mod hostile;
+mod https;
 mod image_files;
 #[cfg(target_os = "linux")]
 mod laptops;

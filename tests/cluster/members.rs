@@ -3,11 +3,11 @@
 
 use std::fs;
 
-use crate::solo::assert_records_need_a_quorum;
+use crate::bootstrap::form_without_last_node;
+use crate::solo::{SHORT_SOLO, assert_records_need_a_quorum};
 use crate::support::{Cluster, Process, TIMEOUT, commit_all, find_node, free_port};
 use crate::watermarks::expect_output;
 
-const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
 /// The exit code of a node that was removed or replaced.
 const DISMISSED: Option<i32> = Some(7);
 const INVITATION_DIGITS: usize = 48;
@@ -139,7 +139,8 @@ fn node_that_no_cluster_has_admitted_hands_out_no_copy() {
     // Nothing listens at this address.
     let join = format!("--join=127.0.0.1:{}/{}", free_port(), free_port());
     let invitation = format!("--invitation={}", "1".repeat(INVITATION_DIGITS));
-    let args = [cluster.args(0), vec![join, invitation]].concat();
+    let mut args = [cluster.args(0), vec![join, invitation]].concat();
+    args.retain(|arg| arg != "--init");
     let _node = Process::start(&args, &cluster.dir().join("n1.log"), None, &[]);
     cluster.wait_solo(0);
     assert_records_need_a_quorum(&cluster, 0, "no cluster has admitted it yet");
@@ -190,10 +191,8 @@ fn nodes_with_different_cluster_names_never_merge() {
     assert_refused(&cluster, 2, "its cluster is called stegcluster");
 
     // The node does not join the formed cluster either.
-    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-    let form = ["members", "form", "--without=n3", &servers].map(str::to_owned);
-    cluster.wait("n2 responds", |cluster| cluster.own_status(1));
-    assert!(crate::support::command(&form).output().unwrap().status.success());
+    (0..2).for_each(|index| cluster.kill(index));
+    form_without_last_node(&mut cluster);
     commit_all(&[&cluster.nodes[0].client], "formed", 1);
     assert_refused(&cluster, 2, "its cluster is called stegcluster");
     assert_eq!(cluster.nodes[2].client.status().unwrap().cluster_uuid, None);
@@ -201,37 +200,27 @@ fn nodes_with_different_cluster_names_never_merge() {
 }
 
 #[test]
-fn single_node_grows_once_it_has_peers() {
+fn single_node_grows_with_members_add() {
     let mut cluster = Cluster::configured(3, &[]);
-    let mut args = cluster.args(0);
-    args.retain(|arg| !arg.starts_with("--peers"));
-    let mut alone = Process::start(&args, &cluster.dir().join("alone.log"), None, &[]);
-    let client = cluster.nodes[0].client.clone();
-    cluster.wait("n1 leads", |_| client.status().filter(|status| status.healthy));
-    let acknowledged = commit_all(&[&client], "alone", 3);
-    let add = format!("n2=127.0.0.1:{}", cluster.nodes[1].http_port);
-    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-    let args = ["members", "add", &add, &servers].map(str::to_owned);
-    let refused = crate::support::command(&args).output().unwrap();
-    let message = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success() && message.contains("without --init or --peers"),
-        "{message}"
-    );
-    alone.kill();
-
+    let others = cluster.nodes.split_off(1);
     cluster.start(0);
-    cluster.wait("n1 leads", |_| client.status().filter(|status| status.quorum));
-    let invitation = br#"{"action":"add","node":"n2"}"#;
-    let json = [("content-type", "application/json")];
-    assert_eq!(client.post("/admin/members", &json, invitation).unwrap().status, 200);
+    cluster.wait_healthy();
+    let acknowledged = commit_all(&[&cluster.nodes[0].client], "alone", 3);
+
+    cluster.nodes.extend(others);
     for index in [1, 2] {
         let dir = &cluster.nodes[index].data_dir;
         fs::create_dir_all(dir).unwrap();
         fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), dir.join("cluster.secret"))
             .unwrap();
         cluster.start(index);
+        let node = &cluster.nodes[index];
+        let new = format!("{}=127.0.0.1:{}", node.name, node.http_port);
+        expect_output(&cluster, &["members", "add", &new], 0, "is a voter");
     }
+    // The node has peers now, so it accepts their list.
+    cluster.kill(0);
+    cluster.start(0);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }

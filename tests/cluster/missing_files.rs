@@ -49,14 +49,8 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
 
 #[test]
 fn leader_whose_directory_is_replaced_by_an_older_copy_resigns_and_rejoins() {
-    // Raft's own timeout is longer than a write waits, so the leader must resign.
-    let settings = [
-        "timings.election_timeout_min_ms=9000",
-        "timings.election_timeout_max_ms=10000",
-        "timings.heartbeat_interval_ms=250",
-        "solo_after=never",
-    ];
-    let mut cluster = Cluster::formed(3, &settings);
+    // The leader's lease of 10 s is longer than a write waits, so the leader must resign.
+    let mut cluster = Cluster::formed(3, &["timings.preset=wan", "solo_after=never"]);
     let old = cluster.wait_healthy();
     let follower = cluster.nodes[(old + 1) % 3].client.clone();
     let dir = cluster.nodes[old].data_dir.clone();

@@ -1,34 +1,33 @@
-//! Tests peer authentication with TLS certificates or a cluster secret.
+//! Tests peer authentication with the cluster's secret.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use http_body_util::{BodyExt as _, Full};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use stegcluster_api::admin::{MembersAction, MembersRequest};
-use stegcluster_api::ident::{FORMAT, NodeName, RecordId};
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::ident::{FORMAT, NodeName, RaftId, RecordId};
 use stegcluster_cluster::ledger::export::export;
-use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_cluster::peer::envelope::{LocalPeer, put_checksum};
 use stegcluster_cluster::store::MemoryStore;
-use stegcluster_ops::client::{
-    Client, ClientError, EmbedRequest, RetryPolicy, Servers, StopSignal,
-};
+use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir};
+use stegcluster_ops::client::{Client, EmbedRequest, RetryPolicy, StopSignal};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
-use stegcluster_platform::auth::issue::{self, CertAuthority};
-use stegcluster_platform::auth::{
-    ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFiles, tls_errors,
-};
+use stegcluster_platform::auth::{ClusterSecret, Keyring, PeerAuth, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::net::{TrafficClass, dial};
 use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
 
 use crate::support::{
-    BINARY, Process, TIMEOUT, command, free_port, poll, serial_lock, tls_handshake,
+    BINARY, Process, Reply, TIMEOUT, command, find_node, free_port, poll, serial_lock,
+    write_private,
 };
 
 fn start_fleet(plan: FleetConfig) -> (Fleet, Client) {
@@ -80,36 +79,67 @@ fn message(from: &str) -> String {
     )
 }
 
-/// Sends a request over TLS as `node`, with the certificate in `dir`. Returns the response.
-fn send_as(dir: &Path, node: &str, address: &str, request: &str) -> Result<String, String> {
-    let files = TlsFiles {
-        ca: dir.join(issue::CA_CERT),
-        cert: dir.join(issue::NODE_CERT),
-        key: dir.join(issue::NODE_KEY),
-        client: None,
-    };
-    let tls = Tls::read(name(node), files).map_err(|error| error.to_string())?;
-    send_tls(tls.peer_client(), address, request)
+/// A program that sends a node's messages to Raft ports.
+struct Impostor {
+    sender: LocalPeer,
+    keyring: Keyring,
+    runtime: Runtime,
 }
 
-fn send_tls(
-    config: std::sync::Arc<rustls::ClientConfig>,
-    address: &str,
-    request: &str,
-) -> Result<String, String> {
-    let host = "localhost".try_into().unwrap();
-    let connection = rustls::ClientConnection::new(config, host).unwrap();
-    let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut stream = rustls::StreamOwned::new(connection, stream);
-    let describe =
-        |error: std::io::Error| tls_errors::explain(&error).unwrap_or_else(|| error.to_string());
-    stream.write_all(request.as_bytes()).map_err(describe)?;
-    let mut response = String::new();
-    match stream.read_to_string(&mut response) {
-        Err(error) if response.is_empty() => Err(describe(error)),
-        _ => Ok(response),
+impl Impostor {
+    /// Claims to be `node`, without any credential.
+    fn guest(node: &str) -> Self {
+        let sender = LocalPeer::new(name(node));
+        Self { sender, keyring: Keyring::default(), runtime: Runtime::new().unwrap() }
     }
+
+    /// Claims to be `node`, with the secret from its disk.
+    fn with_secret(fleet: &Fleet, node: &str) -> Self {
+        let this = Self::guest(node);
+        this.keyring.set(&secret_of(fleet, node));
+        this
+    }
+
+    /// Also claims the cluster and the Raft id that `node` has in `status`.
+    fn member(fleet: &Fleet, node: &str, status: &ClusterStatus) -> Self {
+        let this = Self::with_secret(fleet, node);
+        let raft_id = find_node(status, node).unwrap().raft_id.unwrap();
+        this.sender.join(status.cluster_uuid.unwrap(), RaftId(raft_id));
+        this
+    }
+
+    /// Returns `None` if the connection fails.
+    fn post(&self, address: &str, path: &str, body: &str) -> Option<Reply> {
+        let content = Full::from(body.to_owned()).map_err(|never| match never {}).boxed_unsync();
+        let mut request = http::Request::post(path).header("host", "x").body(content).unwrap();
+        self.sender.write_envelope(request.headers_mut(), None);
+        put_checksum(request.headers_mut(), crc32fast::hash(body.as_bytes()));
+        let rt = RaftRt::new(self.runtime.handle().clone());
+        let auth = PeerAuth::Secret(self.keyring.clone());
+        self.runtime.block_on(async {
+            let mut connection =
+                dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, &auth).await.ok()?;
+            let (head, body) = connection.sender.send_request(request).await.ok()?.into_parts();
+            let body = body.collect().await.ok()?.to_bytes().into();
+            Some(Reply { status: head.status.as_u16(), headers: head.headers, body })
+        })
+    }
+}
+
+fn secret_of(fleet: &Fleet, node: &str) -> SecretText {
+    SecretText::read(&fleet.dir().join(node).join("cluster.secret")).unwrap()
+}
+
+fn read_json(fleet: &Fleet, file: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(fleet.dir().join(file)).unwrap()).unwrap()
+}
+
+/// Returns the request of a new data directory for a Raft id.
+fn join_request(node: &str, status: &ClusterStatus) -> Value {
+    serde_json::json!({
+        "name": node, "instance": "00000000-0000-4000-8000-000000000000",
+        "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2", "cluster_name": status.cluster_name,
+    })
 }
 
 /// Starts a new node with the nodes of `fleet` as its peers. Returns the process and its log path.
@@ -138,7 +168,7 @@ fn wait_in_log(log: &Path, text: &str) {
 }
 
 /// Fuzzes the ports with random bytes, and with copies of `hello` that have one bit flipped.
-fn send_garbage(addresses: &[&str], hello: &[u8]) {
+pub fn send_garbage(addresses: &[&str], hello: &[u8]) {
     const ROUNDS: u64 = 300;
     const FIRST: [u8; 6] = [0x16, 0x01, b'G', b'P', 0, 0xff];
     let mut rng = SmallRng::seed_from_u64(1);
@@ -190,208 +220,12 @@ fn round_trip(client: &Client) {
 }
 
 #[test]
-fn tls_cluster_admits_only_its_own_nodes() {
-    let _lock = serial_lock();
-    let (fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
-    round_trip(&client);
-    let server = fleet.servers().nth(0).address().to_owned();
-    let (raft, tls) = (fleet.raft_address(0).to_owned(), fleet.dir().join("tls"));
-
-    // Try both ports without TLS.
-    let get = "GET /cluster/status HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let text = send_plain(&server, get);
-    assert!(text.starts_with("HTTP/1.1 400") && text.contains("this port speaks TLS"), "{text}");
-    let text = send_plain(&raft, &message("n2"));
-    assert!(text.starts_with("HTTP/1.1 403") && text.contains("it speaks TLS"), "{text}");
-    let servers: Servers = format!("http://{server}").parse().unwrap();
-    let plain = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-    let error = plain.status(servers.nth(0), TIMEOUT).unwrap_err().to_string();
-    assert!(error.contains("write https:// before the address"), "{error}");
-
-    // Try the Raft port with no certificate, a non-node certificate, another node's certificate,
-    // and a certificate from another CA.
-    let roots = RootCerts::read(&tls.join(issue::CA_CERT)).unwrap();
-    let stream = TcpStream::connect(&raft).unwrap();
-    let mut stream = tls_handshake(&roots, stream).unwrap();
-    let result = stream.write_all(message("n2").as_bytes()).and_then(|()| {
-        let mut response = String::new();
-        stream.read_to_string(&mut response)
-    });
-    let text = tls_errors::explain(&result.unwrap_err());
-    assert_eq!(text.as_deref(), Some("it requires a node certificate"));
-
-    let ca = CertAuthority::open(&tls).unwrap();
-    let temp = TempDir::new().unwrap();
-    let host = temp.path().join("host");
-    issue::write_node(&host, ca.cert(), &ca.host("proxy", &[], 1).unwrap()).unwrap();
-    let error = send_as(&host, "n2", &raft, &message("n2")).unwrap_err();
-    assert!(error.contains("this certificate names no node, and this node is n2"), "{error}");
-    let text = send_tls(bare_client(&host), &raft, &message("n2")).unwrap_err();
-    assert_eq!(text, "it does not accept our certificate");
-    // The node logs at most one rejected connection per second.
-    let line = poll(TIMEOUT, || {
-        send_tls(bare_client(&host), &raft, &message("n2")).unwrap_err();
-        let log = log(&fleet, "n1");
-        log.lines().find(|line| line.contains("names no node")).map(str::to_owned)
-    });
-    let line = line.expect("the rejection is logged");
-    assert!(line.contains("a connection to the Raft port was rejected"), "{line}");
-
-    let cert_dir = |node: &str| tls.join(node);
-    let text = send_as(&cert_dir("n2"), "n2", &raft, &message("n2")).unwrap();
-    assert!(text.starts_with("HTTP/1.1 200"), "{text}");
-    let text = send_as(&cert_dir("n2"), "n2", &raft, &message("n3")).unwrap();
-    assert!(text.starts_with("HTTP/1.1 403"), "{text}");
-    assert!(text.contains("the sender claims to be n3, but its certificate is for n2"), "{text}");
-    // Even with a member's certificate, each port serves only its own routes.
-    let records = "GET /api/records HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let text = send_as(&cert_dir("n2"), "n2", &raft, records).unwrap();
-    assert!(text.starts_with("HTTP/1.1 404") && text.contains("this is a Raft port"), "{text}");
-    let text = send_as(&cert_dir("n2"), "n2", &server, &message("n2")).unwrap();
-    assert!(text.starts_with("HTTP/1.1 404"), "{text}");
-
-    let (other, issued) = CertAuthority::new("another", 1).unwrap();
-    let foreign = temp.path().join("foreign");
-    issue::write_node(&foreign, other.cert(), &other.node(&name("n4"), &[], 1).unwrap()).unwrap();
-    let dir = foreign.display().to_string();
-    let (_intruder, log_path) = start_extra_node(&fleet, "n4", &temp, &["--tls-dir", &dir]);
-    wait_in_log(&log_path, "its certificate is not issued by a trusted CA");
-    let file = temp.path().join("other.pem");
-    std::fs::write(&file, issued.cert).unwrap();
-    let wrong_ca = fleet.servers().clone().with_roots(RootCerts::read(&file).unwrap());
-    let wrong_ca = Client::new(wrong_ca, RetryPolicy::default(), StopSignal::new());
-    let error = wrong_ca.records(&Default::default(), None, 1, Default::default()).unwrap_err();
-    assert!(matches!(error.last, ClientError::Untrusted { .. }) && error.attempts == 3, "{error}");
-    assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
-
-    let before = terms(&client);
-    let host = "localhost".try_into().unwrap();
-    let mut connection = rustls::ClientConnection::new(bare_client(&cert_dir("n2")), host).unwrap();
-    let mut hello = Vec::new();
-    connection.write_tls(&mut hello).unwrap();
-    send_garbage(&[&raft, &server], &hello);
-    assert_eq!(terms(&client), before);
-    round_trip(&client);
-
-    // `recover` must detect running peers that use TLS.
-    let mut fleet = fleet;
-    fleet.kill(2).unwrap();
-    let recover = |extra: &[&str]| {
-        let dir = fleet.dir().join("n3").display().to_string();
-        let args = [&["recover", "--majority-is-lost", "--data-dir", &dir], extra].concat();
-        let args: Vec<String> = args.into_iter().map(str::to_owned).collect();
-        let output = command(&args).stderr(Stdio::piped()).output().unwrap();
-        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
-    };
-    let (code, stderr) = recover(&[]);
-    assert!(code == Some(1) && stderr.contains("may still run"), "{stderr}");
-    let (code, stderr) = recover(&["--ca", &tls.join(issue::CA_CERT).display().to_string()]);
-    assert!(code == Some(1) && stderr.contains("2 of 3 voters respond"), "{stderr}");
-}
-
-/// Returns a TLS client config that presents the certificate in `dir` and trusts its CA.
-fn bare_client(dir: &Path) -> std::sync::Arc<rustls::ClientConfig> {
-    use rustls::pki_types::pem::PemObject as _;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(dir.join(issue::CA_CERT)).unwrap()).unwrap();
-    let chain = vec![CertificateDer::from_pem_file(dir.join(issue::NODE_CERT)).unwrap()];
-    let key = PrivateKeyDer::from_pem_file(dir.join(issue::NODE_KEY)).unwrap();
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_client_auth_cert(chain, key);
-    std::sync::Arc::new(config.unwrap())
-}
-
-#[test]
-fn certificates_are_renewed_without_a_restart() {
-    let _lock = serial_lock();
-    let (fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
-    let tls = fleet.dir().join("tls");
-    let ca = CertAuthority::open(&tls).unwrap();
-    let roots = RootCerts::read(&tls.join(issue::CA_CERT)).unwrap();
-    let served_cert = |number: usize| {
-        let address = fleet.servers().nth(number).address().to_owned();
-        let stream = TcpStream::connect(address).unwrap();
-        let stream = tls_handshake(&roots, stream).unwrap();
-        stream.conn.peer_certificates().unwrap()[0].to_vec()
-    };
-    let replace = |file: PathBuf, content: &[u8]| {
-        let temp = file.with_extension("new");
-        std::fs::write(&temp, content).unwrap();
-        std::fs::rename(&temp, &file).unwrap();
-    };
-    let initial_terms = terms(&client);
-    let before: Vec<_> = (0..3).map(served_cert).collect();
-    for (number, node) in ["n1", "n2", "n3"].into_iter().enumerate() {
-        let issued = ca.node(&name(node), &[], 1).unwrap();
-        replace(tls.join(node).join(issue::NODE_KEY), issued.key.as_bytes());
-        replace(tls.join(node).join(issue::NODE_CERT), issued.cert.as_bytes());
-        poll(TIMEOUT, || (served_cert(number) != before[number]).then_some(()))
-            .unwrap_or_else(|| panic!("{node} still serves its old certificate"));
-    }
-    round_trip(&client);
-    // A node must report a certificate that it cannot use, and keep the old one.
-    let newest = served_cert(0);
-    replace(tls.join("n1").join(issue::NODE_CERT), b"no certificate\n");
-    let line = wait_logged(&fleet, "the old ones stay");
-    assert!(line.contains("holds no certificate in PEM form"), "{line}");
-    assert_eq!(served_cert(0), newest);
-    round_trip(&client);
-    assert_eq!(terms(&client), initial_terms);
-}
-
-#[test]
-fn a_node_does_not_start_with_the_certificate_of_another() {
-    let _lock = serial_lock();
-    let dir = TempDir::new().unwrap();
-    let (ca, _) = CertAuthority::new("test", 1).unwrap();
-    let wrong = dir.path().join("n2");
-    issue::write_node(&wrong, ca.cert(), &ca.node(&name("n2"), &[], 1).unwrap()).unwrap();
-    let args = ["serve", "--id", "n1", "--tls-dir", &wrong.display().to_string()];
-    let output = command(&args.map(str::to_owned)).env("HOME", dir.path()).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(2), "{stderr}");
-    assert!(stderr.contains("this certificate names node n2, and this node is n1"), "{stderr}");
-    assert!(stderr.contains("stegcluster certs node n1"), "{stderr}");
-}
-
-#[test]
-fn tls_cluster_fails_over_under_load() {
-    let _lock = serial_lock();
-    let (fleet, _client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
-    let args = format!(
-        "failover-drill --iterations 3 --clients 4 --json --servers {} --ca {dir}/tls/{} --token-file {dir}/n1/admin.token",
-        fleet.servers().nth(0).url(),
-        issue::CA_CERT,
-        dir = fleet.dir().display(),
-    );
-    let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
-    let output = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let report: Value =
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {stderr}"));
-    assert_eq!(output.status.code(), Some(0), "{report:#}\n{stderr}");
-    let summary = &report["summary"];
-    for key in ["lost", "duplicated", "failed", "spurious_elections"] {
-        assert_eq!(summary[key], 0, "{key}: {summary:#}");
-    }
-    // The followers must detect the crash without waiting for the election timeout.
-    let worst = summary["pause_ms"]["max"].as_f64().unwrap();
-    assert!(worst < 1000.0, "{summary:#}");
-}
-
-#[test]
 fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let _lock = serial_lock();
     let dir = TempDir::new().unwrap();
     let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
-    issue::write_new(&ours, b"the secret of this cluster, long enough\n", 0o600).unwrap();
-    issue::write_new(&theirs, b"the secret of another one\n", 0o600).unwrap();
+    write_private(&ours, "the secret of this cluster, long enough\n");
+    write_private(&theirs, "the secret of another one\n");
     let secret = |file: &Path| ["--cluster-secret-file".to_owned(), file.display().to_string()];
     let extra_args = secret(&ours).map(Into::into).to_vec();
     let (fleet, client) = start_fleet(FleetConfig { extra_args, ..FleetConfig::new(3) });
@@ -518,30 +352,20 @@ fn formed_cluster_admits_no_unknown_nodes() {
 #[test]
 fn removed_node_is_rejected_on_every_route() {
     let _lock = serial_lock();
-    let (mut fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    let (mut fleet, client) = start_fleet(FleetConfig::new(3));
     let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
-    let cluster = status.cluster_uuid.unwrap();
     let gone = (0..3).find(|node| Some(fleet.name(*node)) != status.leader_id.as_ref()).unwrap();
     let from = fleet.name(gone).to_string();
     change_members(&client, MembersAction::Remove, &from);
-    let cert_dir = fleet.dir().join("tls").join(&from);
+    let removed = Impostor::member(&fleet, &from, &status);
     // The node may have exited already.
     let _ = fleet.kill(gone);
     let is_forbidden = |node: usize, path: &str, body: &str| {
-        let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\n\
-             x-stegcluster-from: {from}\r\nx-stegcluster-cluster: {cluster}\r\n\
-             x-stegcluster-crc32: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            crc32fast::hash(body.as_bytes()),
-            body.len()
-        );
-        let response = send_as(&cert_dir, &from, fleet.raft_address(node), &request);
-        response.is_ok_and(|text| text.starts_with("HTTP/1.1 403"))
+        removed.post(fleet.raft_address(node), path, body).is_some_and(|reply| reply.status == 403)
     };
     let paths = "/raft/append /raft/append-all /raft/vote /raft/pre-vote /raft/transfer /raft/check \
         /raft/follows /raft/snapshot /detector/probe /detector/suspect /service/propose \
-        /service/read-index /service/end-test-run /node/admin /node/leader-admin /node/status \
-        /bootstrap/prepare /bootstrap/accept";
+        /service/read-index /service/end-test-run /node/admin /node/leader-admin /node/status";
     let record = serde_json::to_string(&[stegcluster_fixtures::records::record("a", "a")]).unwrap();
     for node in (0..3).filter(|node| *node != gone) {
         for path in paths.split_whitespace() {
@@ -553,59 +377,80 @@ fn removed_node_is_rejected_on_every_route() {
     }
 }
 
-/// A founding node that missed the bootstrap decision fetches the secret with its instance id. No
-/// response may leak that id to an unauthenticated peer.
+/// A founder fetches the secret with its instance id, which a guest may have overheard.
 #[test]
-fn unauthenticated_peer_cannot_obtain_the_secret() {
+fn guest_with_the_instance_id_of_a_founder_gets_no_secret_after_the_formation() {
+    const HANDED_OUT: &str = "handed out the cluster's secret";
+    const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
     let _lock = serial_lock();
-    let (fleet, _client) = start_fleet(FleetConfig::new(3));
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let rt = RaftRt::new(runtime.handle().clone());
-    let links = LinkPool::new(rt, LocalPeer::new(name("n9")), FaultGate::default())
-        .with_trust(PeerAuth::Secret(Keyring::default()));
-    let link = links.to(fleet.raft_address(0).to_owned(), Lane::Service);
-    let send_hello = |instance: Value| -> Result<Value, String> {
-        let response = runtime.block_on(link.call("/bootstrap/hello", &instance, TIMEOUT));
-        response.map_err(|error| error.to_string())
+    let (mut fleet, client) = start_fleet(FleetConfig::new(3));
+    let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
+    let secret = secret_of(&fleet, "n1");
+    let assert_gets_nothing = |fleet: &Fleet, member: usize| {
+        for founder in FOUNDERS {
+            let guest = Impostor::guest(founder);
+            let post = |path: &str, body: &Value| {
+                let send = || guest.post(fleet.raft_address(member), path, &body.to_string());
+                poll(TIMEOUT, || send().filter(|reply| reply.status != 503)).expect(path)
+            };
+            let instance = &read_json(fleet, &format!("{founder}/identity.json"))["instance"];
+            let hello = post("/bootstrap/hello", instance).ok::<Value>().to_string();
+            assert!(!hello.contains(secret.expose()), "{hello}");
+            assert!(!hello.contains(instance.as_str().unwrap()), "{hello}");
+            let config: Value = post("/bootstrap/fetch", instance).ok();
+            assert_eq!(config, Value::Null, "{founder} at {}", fleet.name(member));
+            let mut join = join_request(founder, &status);
+            join["instance"] = instance.clone();
+            assert_eq!(post("/bootstrap/join", &join).status, 403);
+        }
     };
-    let hello = send_hello("00000000-0000-4000-8000-000000000000".into()).unwrap();
-    assert_eq!((&hello["name"], &hello["chosen"]), (&"n1".into(), &Value::Null));
-    let path = fleet.dir().join("n1/identity.json");
-    let identity: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-    let instance = identity["instance"].clone();
-    let text = hello.to_string();
-    assert!(!text.contains(instance.as_str().unwrap()), "{text}");
-    for value in hello.as_object().unwrap().values() {
-        let response = send_hello(value.clone());
-        assert!(!response.is_ok_and(|hello| !hello["chosen"].is_null()), "{value}");
+    (0..3).for_each(|member| assert_gets_nothing(&fleet, member));
+    for founder in ["n2", "n3"] {
+        wait_logged(&fleet, &format!("{HANDED_OUT} peer={founder} source=127.0.0.1"));
     }
-    // Positive control: a founding node's instance id does obtain the secret.
-    assert!(send_hello(instance).unwrap()["chosen"]["secret"].is_string());
+
+    // Each member restarts alone, so only its disk knows that the other founders have the secret.
+    for founder in FOUNDERS {
+        let pending = || read_json(&fleet, &format!("{founder}/bootstrap.json"))["pending"].take();
+        poll(TIMEOUT, || pending().as_array()?.is_empty().then_some(())).expect(founder);
+    }
+    (0..3).for_each(|member| fleet.kill(member).unwrap());
+    for member in 0..3 {
+        fleet.start(member).unwrap();
+        assert_gets_nothing(&fleet, member);
+        fleet.kill(member).unwrap();
+    }
+
+    // n1 has missed that n3 became a member, and n3 stays away.
+    let datadir = DataDir::open(&fleet.dir().join("n1"), fleet.name(0)).unwrap();
+    let mut state: Value = datadir.load(BOOTSTRAP_FILE).unwrap().unwrap();
+    state["pending"] = vec![3].into();
+    datadir.save(BOOTSTRAP_FILE, &state).unwrap();
+    drop(datadir);
+    fleet.start(0).unwrap();
+    let instance = read_json(&fleet, "n3/identity.json")["instance"].to_string();
+    let fetch = || {
+        let reply =
+            Impostor::guest("n3").post(fleet.raft_address(0), "/bootstrap/fetch", &instance)?;
+        assert_eq!(reply.status, 503);
+        String::from_utf8_lossy(&reply.body).contains("does not find n3").then_some(())
+    };
+    poll(TIMEOUT, fetch).expect("n1 calls back");
+    fleet.start(1).unwrap();
+    assert_gets_nothing(&fleet, 0);
 }
 
 #[test]
 fn cluster_is_not_healthy_if_a_successor_dies_with_its_new_raft_id() {
     let _lock = serial_lock();
-    let (mut fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    let (mut fleet, client) = start_fleet(FleetConfig::new(3));
     fleet.kill(2).unwrap();
     let status = |fleet: &Fleet| client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
-    let body = serde_json::json!({
-        "name": "n3", "instance": "00000000-0000-4000-8000-000000000000",
-        "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2",
-        "cluster_name": status(&fleet).cluster_name,
-    })
-    .to_string();
-    let request = format!(
-        "POST /bootstrap/join HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\n\
-         x-stegcluster-from: n3\r\nx-stegcluster-crc32: {}\r\n\
-         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        crc32fast::hash(body.as_bytes()),
-        body.len()
-    );
+    let body = join_request("n3", &status(&fleet)).to_string();
+    let successor = Impostor::with_secret(&fleet, "n3");
     let is_granted = |node: usize| {
-        let response =
-            send_as(&fleet.dir().join("tls/n3"), "n3", fleet.raft_address(node), &request);
-        response.is_ok_and(|response| response.contains("granted"))
+        let reply = successor.post(fleet.raft_address(node), "/bootstrap/join", &body);
+        reply.is_some_and(|reply| reply.text().contains("granted"))
     };
     crate::support::poll(TIMEOUT, || (0..2).find(|node| is_granted(*node))).unwrap();
     let shrunk = crate::support::poll(TIMEOUT, || {
@@ -617,42 +462,31 @@ fn cluster_is_not_healthy_if_a_successor_dies_with_its_new_raft_id() {
     assert!(!shrunk.expect("the old voter is dropped, and a warning names n3").healthy);
 }
 
-/// An attacker with n2's certificate can forge messages from n2, but must not be able to replace
-/// another member or delete records.
 #[test]
-fn compromised_member_cannot_replace_others_or_delete_records() {
+fn forged_messages_neither_take_over_a_raft_id_nor_delete_records() {
     let _lock = serial_lock();
-    let (fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    let (fleet, client) = start_fleet(FleetConfig::new(3));
     round_trip(&client);
     let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
-    let cluster = status.cluster_uuid.unwrap();
     let records =
         || client.records(&Default::default(), None, 100, Default::default()).unwrap().value.total;
     let before = records();
-    let cert_dir = fleet.dir().join("tls/n2");
-    let post = |node: usize, path: &str, body: &str| {
-        let crc = crc32fast::hash(body.as_bytes());
-        let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n\
-             x-stegcluster-cluster: {cluster}\r\nx-stegcluster-member: 2\r\nx-stegcluster-crc32: {crc}\r\n\
-             Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        send_as(&cert_dir, "n2", fleet.raft_address(node), &request).unwrap()
-    };
-    let leader = status.leader_id.unwrap();
+    let member = Impostor::member(&fleet, "n2", &status);
+    let post =
+        |node, path: &str, body: &str| member.post(fleet.raft_address(node), path, body).unwrap();
+    // Even for a member, the Raft port serves only its own routes.
+    let reply = post(0, "/api/records", "");
+    assert!(reply.status == 404 && reply.text().contains("this is a Raft port"), "{reply:?}");
+    let leader = status.leader_id.clone().unwrap();
     let leader = (0..3).find(|node| fleet.name(*node) == &leader).unwrap();
 
     // Try to take over n3's Raft id, first as n2 and then as n3.
     let third = status.nodes.iter().find(|node| node.id.as_str() == "n3").unwrap();
     for name in ["n2", "n3"] {
-        let join = serde_json::json!({
-            "name": name, "instance": "00000000-0000-4000-8000-000000000000",
-            "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2", "raft_id": third.raft_id,
-            "cluster_name": status.cluster_name,
-        });
-        let text = post(leader, "/bootstrap/join", &join.to_string());
-        assert!(text.starts_with("HTTP/1.1 403"), "{text}");
+        let mut join = join_request(name, &status);
+        join["raft_id"] = third.raft_id.into();
+        let reply = post(leader, "/bootstrap/join", &join.to_string());
+        assert_eq!(reply.status, 403, "{}", reply.text());
     }
 
     // Send the other two nodes a forged, empty snapshot from a later term.
@@ -685,7 +519,7 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
     .unwrap();
     let forged = format!("{head}\n{}", String::from_utf8(ledger).unwrap());
     for node in [0, 2] {
-        let text = post(node, "/raft/snapshot", &forged);
+        let text = post(node, "/raft/snapshot", &forged).text();
         assert!(text.contains("it does not begin with the"), "{text}");
     }
     assert_eq!(records(), before);

@@ -1,26 +1,26 @@
-//! Runs "Revoke a node" of SECURITY.md while a client writes, for each kind of peer authentication.
+//! Runs "Revoke a node" of SECURITY.md while a client writes, for each kind of secret.
 
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_platform::auth::issue::{self, CertAuthority};
-use stegcluster_platform::auth::{
-    ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText, Tls, TlsFiles,
-};
+use stegcluster_fixtures::certs::TestCa;
+use stegcluster_platform::auth::{ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial;
 use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
 
-use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake};
+use crate::support::{
+    Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake, write_private,
+};
 use crate::watermarks::{expect, expect_output};
 
 const OLD_SECRET: &str = "the secret on the stolen disk, which is long enough";
@@ -35,8 +35,7 @@ const THIEF_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     GeneratedSecret,
-    SecretFile,
-    Certificates,
+    SecretFileAndHttps,
 }
 
 trait Socket: Read + Write {}
@@ -71,20 +70,11 @@ fn read_all(mut socket: Box<dyn Socket>) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Replaces a private file in one step.
-fn write(file: &Path, text: &str) {
-    let temporary = file.with_added_extension("tmp");
-    issue::write_new(&temporary, text.as_bytes(), 0o600).unwrap();
-    fs::rename(temporary, file).unwrap();
-}
-
 /// Three nodes with tokens, and the operator's files.
 struct Site {
     mode: Mode,
     cluster: Cluster,
-    old_ca: CertAuthority,
-    new_ca: CertAuthority,
-    /// The clients' CAs, if the nodes have certificates.
+    /// The clients' CA, if the nodes serve HTTPS.
     roots: Option<RootCerts>,
     /// The token that clients use now.
     token: Arc<Mutex<&'static str>>,
@@ -96,25 +86,21 @@ impl Site {
         let mut site = Self {
             mode,
             cluster: Cluster::configured(3, &[]),
-            old_ca: CertAuthority::new("old", 100).unwrap().0,
-            new_ca: CertAuthority::new("new", 100).unwrap().0,
             roots: None,
             token: Arc::new(Mutex::new(OLD_TOKEN)),
             dir: TempDir::new().unwrap(),
         };
-        write(&site.path("token"), OLD_TOKEN);
-        write(&site.path("ca.pem"), &[site.old_ca.cert(), site.new_ca.cert()].concat());
+        write_private(&site.path("token"), OLD_TOKEN);
+        let ca = TestCa::default();
+        write_private(&site.path("ca.pem"), ca.pem());
         for index in 0..3 {
             fs::create_dir(site.file(index, "")).unwrap();
-            write(&site.file(index, "tokens"), &format!("admin old {OLD_TOKEN}"));
+            write_private(&site.file(index, "tokens"), format!("admin old {OLD_TOKEN}"));
             let mut env = vec![("STEGCLUSTER_TOKENS", site.file(index, "tokens"))];
-            if mode != Mode::GeneratedSecret {
-                write(&site.secret_file(index), OLD_SECRET);
+            if mode == Mode::SecretFileAndHttps {
+                write_private(&site.secret_file(index), OLD_SECRET);
                 env.push(("STEGCLUSTER_SECRET_FILE", site.secret_file(index)));
-            }
-            if mode == Mode::Certificates {
-                write(&site.file(index, issue::CA_CERT), site.old_ca.cert());
-                site.issue(index, &site.old_ca);
+                ca.write_node(&site.file(index, ""), &["127.0.0.1"]);
                 env.push(("STEGCLUSTER_TLS_DIR", site.file(index, "")));
                 site.roots = Some(RootCerts::read(&site.path("ca.pem")).unwrap());
             }
@@ -137,14 +123,8 @@ impl Site {
     fn secret_file(&self, index: usize) -> PathBuf {
         match self.mode {
             Mode::GeneratedSecret => self.cluster.nodes[index].data_dir.join("cluster.secret"),
-            Mode::SecretFile | Mode::Certificates => self.file(index, "secret"),
+            Mode::SecretFileAndHttps => self.file(index, "secret"),
         }
-    }
-
-    fn issue(&self, index: usize, ca: &CertAuthority) {
-        let issued = ca.node(&self.cluster.nodes[index].name.parse().unwrap(), &[], 90).unwrap();
-        write(&self.file(index, issue::NODE_KEY), &issued.key);
-        write(&self.file(index, issue::NODE_CERT), &issued.cert);
     }
 
     fn send(&self, index: usize, route: &str, token: &str) -> Box<dyn Socket> {
@@ -195,26 +175,18 @@ impl Site {
                 keyring.set(&SecretText::read(&file).unwrap());
                 PeerAuth::Secret(keyring)
             }
-            Mode::SecretFile => {
+            Mode::SecretFileAndHttps => {
                 PeerAuth::Secret(Keyring::configured(ClusterSecret::read(&file).unwrap().0))
-            }
-            Mode::Certificates => {
-                // The thief trusts the new CA too.
-                let ca = self.path("ca.pem");
-                let cert = self.file(STOLEN, issue::NODE_CERT);
-                let key = self.file(STOLEN, issue::NODE_KEY);
-                let files = TlsFiles { ca, cert, key, client: None };
-                PeerAuth::Tls(Tls::read("n3".parse().unwrap(), files).unwrap())
             }
         }
     }
 
-    /// Step 2. Changes one node after the other, so that they must also work with different files.
+    /// Changes one node after the other, so that they must also work with different files.
     fn replace_secret(&self) {
         let new_file = |index| self.secret_file(index).with_added_extension("new");
         let fingerprint = ClusterSecret::from_bytes(NEW_SECRET.as_bytes()).unwrap().fingerprint();
         for (index, nodes) in KEPT.into_iter().zip(["n1; none on n2", "n1, n2"]) {
-            write(&new_file(index), NEW_SECRET);
+            write_private(&new_file(index), NEW_SECRET);
             let expected = format!("new secret: {fingerprint} on {nodes}");
             self.wait_status(0, &expected, |it| it.warnings.concat().contains(&expected));
         }
@@ -224,39 +196,20 @@ impl Site {
         }
     }
 
-    /// Step 3.
-    fn replace_ca(&self) {
-        let on_each_node = |change: &dyn Fn(usize)| {
-            let reloads = |index: usize| {
-                self.cluster.nodes[index].log().matches("reloaded the certificates").count()
-            };
-            let before = KEPT.map(reloads);
-            KEPT.into_iter().for_each(change);
-            self.cluster.wait("the nodes reload their certificates", |_| {
-                KEPT.into_iter().all(|index| reloads(index) > before[index]).then_some(())
-            });
-        };
-        let both = [self.old_ca.cert(), self.new_ca.cert()].concat();
-        on_each_node(&|index| write(&self.file(index, issue::CA_CERT), &both));
-        on_each_node(&|index| self.issue(index, &self.new_ca));
-        on_each_node(&|index| write(&self.file(index, issue::CA_CERT), self.new_ca.cert()));
-    }
-
-    /// Step 4.
     fn replace_tokens(&self) {
         let new = format!("admin new {NEW_TOKEN}\n");
         for index in KEPT {
-            write(&self.file(index, "tokens"), &format!("{new}admin old {OLD_TOKEN}"));
+            write_private(&self.file(index, "tokens"), format!("{new}admin old {OLD_TOKEN}"));
             self.cluster.wait("the new token", |_| self.accepts(index, NEW_TOKEN).then_some(()));
         }
         *self.token.lock() = NEW_TOKEN;
-        write(&self.path("token"), NEW_TOKEN);
+        write_private(&self.path("token"), NEW_TOKEN);
         for index in KEPT {
             let mut events = self.send(index, "GET /cluster/events", OLD_TOKEN);
             let mut status_line = [0; 12];
             events.read_exact(&mut status_line).unwrap();
             assert_eq!(&status_line, b"HTTP/1.1 200");
-            write(&self.file(index, "tokens"), &new);
+            write_private(&self.file(index, "tokens"), &new);
             read_all(events);
             assert!(!self.accepts(index, OLD_TOKEN));
         }
@@ -320,9 +273,7 @@ fn revoke(mode: Mode) {
     let rt = RaftRt::new(runtime.handle().clone());
     let addresses = KEPT.map(|index| format!("127.0.0.1:{}", site.cluster.nodes[index].raft_port));
     let connect = |address: &String, auth: &PeerAuth| {
-        runtime
-            .block_on(dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, auth, None))
-            .ok()
+        runtime.block_on(dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, auth)).ok()
     };
     // The thief keeps connections busy, so that they never time out.
     let thieves = addresses.each_ref().map(|address| {
@@ -337,10 +288,6 @@ fn revoke(mode: Mode) {
     });
     assert!(thieves.iter().all(|thief| !thief.is_finished()));
     site.replace_secret();
-    if mode == Mode::Certificates {
-        assert!(thieves.iter().all(|thief| !thief.is_finished()));
-        site.replace_ca();
-    }
     site.cluster.wait("the thief's connections end", |_| {
         thieves.iter().all(|thief| thief.is_finished()).then_some(())
     });
@@ -376,12 +323,12 @@ fn revoke(mode: Mode) {
         assert!(!site.accepts(index, local_token.trim()));
     }
     site.cluster.start(STOLEN);
-    let rejection = if mode == Mode::Certificates { "certificate" } else { "does not know" };
     // The thief's own node still takes the old token.
     *site.token.lock() = OLD_TOKEN;
     site.wait_status(STOLEN, "both nodes reject the stolen one", |status| {
         let errors = status.nodes.iter().filter_map(|node| node.last_error.as_ref());
-        errors.filter(|error| error.contains(rejection)).count() == KEPT.len() && !status.quorum
+        errors.filter(|error| error.contains("does not know")).count() == KEPT.len()
+            && !status.quorum
     });
     *site.token.lock() = NEW_TOKEN;
     site.wait_healthy(&KEPT);
@@ -399,13 +346,8 @@ fn node_is_revoked_with_a_generated_secret() {
 }
 
 #[test]
-fn node_is_revoked_with_a_secret_file() {
-    revoke(Mode::SecretFile);
-}
-
-#[test]
-fn node_is_revoked_with_certificates() {
-    revoke(Mode::Certificates);
+fn node_is_revoked_with_a_secret_file_and_https() {
+    revoke(Mode::SecretFileAndHttps);
 }
 
 #[test]
@@ -436,7 +378,7 @@ fn recovered_node_keeps_the_replaced_secret() {
     let acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 3);
     let files = [0, 1].map(|index| cluster.nodes[index].data_dir.join("cluster.secret"));
     for file in &files {
-        write(&file.with_added_extension("new"), NEW_SECRET);
+        write_private(&file.with_added_extension("new"), NEW_SECRET);
     }
     cluster.wait("both nodes have the new secret", |cluster| {
         let has_new = |index| cluster.own_status(index)?.new_secret_fingerprint;
@@ -453,7 +395,7 @@ fn recovered_node_keeps_the_replaced_secret() {
         let output = recover.arg(&data_dir).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         cluster.wipe(1);
-        write(&files[1], NEW_SECRET);
+        write_private(&files[1], NEW_SECRET);
         (0..2).for_each(|index| cluster.start(index));
         cluster.wait("n2 has joined", |cluster| cluster.own_status(1).filter(|own| own.voter));
         cluster.assert_replicated(&acknowledged);

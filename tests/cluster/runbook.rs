@@ -166,8 +166,8 @@ fn run_scenario(name: &str, tools: &[&str]) {
     on_machines(MACHINES, tools, |machines| {
         let _processes = Processes(machines.lan().spokes.clone());
         machines.profile = Some(path(PROFILE));
-        let setup = blocks(GETTING_STARTED).into_iter().skip_while(|block| !block.is("afresh"));
-        let setup = setup.take_while(|block| !block.is("stays"));
+        let (_, setup) = GETTING_STARTED.split_once("\n## TLS and tokens").unwrap();
+        let setup = blocks(setup).into_iter().take_while(|block| !block.is("stays"));
         for block in setup.filter(|block| !block.words.is_empty()) {
             run(machines, "GETTING_STARTED.md", &block, None);
         }

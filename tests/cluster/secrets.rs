@@ -11,11 +11,12 @@ use stegcluster_cluster::ledger::backup::BackupHeader;
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
-use stegcluster_platform::auth::{ClusterSecret, issue};
+use stegcluster_platform::auth::ClusterSecret;
 use tempfile::TempDir;
 
 use crate::support::{
     BINARY, Client, Cluster, Field, Reply, TIMEOUT, command, multipart, poll, serial_lock,
+    write_private,
 };
 
 const SECRET: &str = "S3CR3T-content-that-nobody-may-read-but-its-owner";
@@ -98,7 +99,7 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     let _lock = serial_lock();
     let dir = TempDir::new().unwrap();
     let secret_file = dir.path().join("cluster-secret");
-    issue::write_new(&secret_file, CLUSTER_SECRET.as_bytes(), 0o600).unwrap();
+    write_private(&secret_file, CLUSTER_SECRET);
     let plan = FleetConfig {
         binary: Some(BINARY.into()),
         extra_args: ["--log", "trace", "--cluster-secret-file", &secret_file.display().to_string()]
@@ -215,7 +216,7 @@ fn no_token_is_found_in_logs_data_metrics_or_errors() {
     let dir = TempDir::new().unwrap();
     let tokens = dir.path().join("tokens");
     let lines = format!("read r {READ}\nembed e {EMBED}\nadmin a {ADMIN}\n");
-    issue::write_new(&tokens, lines.as_bytes(), 0o600).unwrap();
+    write_private(&tokens, &lines);
     let setting = format!("tokens={}", tokens.display());
     let mut cluster = Cluster::configured(3, &[&setting, "log.filter=trace"]);
     for index in 0..3 {

@@ -12,12 +12,8 @@ use stegcluster_platform::clock;
 use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, leaders, poll};
 use crate::watermarks::{expect, expect_output};
 
-/// Short timeouts, for tests that do not check the timing.
-const SHORT_TIMEOUTS: &[&str] = &[
-    "solo_after=1200ms",
-    "timings.election_timeout_min_ms=500",
-    "timings.election_timeout_max_ms=1000",
-];
+/// An early solo mode, for tests that do not check the timing.
+pub const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
 /// The default time from the loss of the quorum to solo mode. The simulation checks the upper limit.
 const SOLO_AFTER: Duration = Duration::from_secs(5);
 const ISOLATE: &str = r#"{"action":"isolate"}"#;
@@ -124,7 +120,7 @@ fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
 
 #[test]
 fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
-    let cluster = Cluster::formed(3, SHORT_TIMEOUTS);
+    let cluster = Cluster::formed(3, SHORT_SOLO);
     let solo = cluster.wait_healthy();
     let isolated = &cluster.nodes[solo].client;
     let before = commit_all(&[isolated], "before", 5);
@@ -164,7 +160,7 @@ fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
 
 #[test]
 fn lone_node_is_the_only_leader_even_if_another_node_led_last() {
-    let mut cluster = Cluster::formed(3, SHORT_TIMEOUTS);
+    let mut cluster = Cluster::formed(3, SHORT_SOLO);
     expect(&cluster, 0, &["transfer-leader", "--to=n3"]);
     assert_eq!(cluster.wait_healthy(), 2);
     (0..3).for_each(|index| cluster.kill(index));
@@ -180,7 +176,7 @@ fn lone_node_is_the_only_leader_even_if_another_node_led_last() {
 /// With four nodes the quorum is three, so a follower can reach its leader and still lack a quorum.
 #[test]
 fn follower_goes_solo_if_its_leader_has_no_quorum() {
-    let mut cluster = Cluster::formed(4, SHORT_TIMEOUTS);
+    let mut cluster = Cluster::formed(4, SHORT_SOLO);
     let leader = cluster.wait_healthy();
     let follower = (leader + 1) % 4;
     let lost = [(leader + 2) % 4, (leader + 3) % 4];

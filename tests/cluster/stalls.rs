@@ -10,8 +10,8 @@ use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 
-/// A node with a stuck disk does not exit, however long a test looks at it.
-const NO_EXIT: [&str; 2] = ["timings.fsync_transfer_ms=1000", "timings.fsync_exit_ms=3600000"];
+/// With these settings, a node with a stuck disk exits only after 20 s.
+const LATE_EXIT: [&str; 2] = ["timings.preset=wan", "solo_after=never"];
 
 /// Injects the fault `action` into a node. `extra` is added to the request's body.
 fn fail(client: &Client, action: &str, extra: &str) {
@@ -139,7 +139,7 @@ fn shortest_freeze_expires() {
 
 #[test]
 fn leader_with_a_stuck_disk_transfers_leadership() {
-    let mut cluster = Cluster::formed(3, &NO_EXIT);
+    let mut cluster = Cluster::formed(3, &LATE_EXIT);
     let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
@@ -172,7 +172,7 @@ fn leader_with_a_stuck_disk_transfers_leadership() {
 
 #[test]
 fn follower_with_a_stuck_disk_forwards_writes_and_recovers() {
-    let cluster = Cluster::formed(3, &NO_EXIT);
+    let cluster = Cluster::formed(3, &LATE_EXIT);
     let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let follower = (leader + 1) % 3;
@@ -196,7 +196,7 @@ fn follower_with_a_stuck_disk_forwards_writes_and_recovers() {
 
 #[test]
 fn node_whose_disk_stays_stuck_exits() {
-    let mut cluster = Cluster::formed(3, &["timings.fsync_exit_ms=5000"]);
+    let mut cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 9);
@@ -204,7 +204,7 @@ fn node_whose_disk_stays_stuck_exits() {
         assert_eq!(cluster.term(leader), term, "the leader was deposed");
         fail(&cluster.nodes[index].client, "disk-stall", "");
         assert_eq!(cluster.wait_exit(index), Some(5), "must exit despite the hung thread");
-        cluster.wait_for_log(index, "timings.fsync_exit_ms = 5000");
+        cluster.wait_for_log(index, "the disk is stuck; check the kernel log");
         cluster.start(index);
         cluster.wait_healthy();
         cluster.assert_replicated(&acknowledged);

@@ -8,6 +8,7 @@ use std::process::Stdio;
 
 use tempfile::TempDir;
 
+use crate::admin_origin::bearer;
 use crate::support::{Cluster, EnvVar, TIMEOUT, command, free_port, poll};
 
 /// Runs the command until it exits. Returns its exit code and its standard error.
@@ -25,7 +26,7 @@ fn run(args: &[String]) -> (Option<i32>, String) {
 }
 
 /// Asserts that the command exits with code 2 and a one-line error that contains all `parts`.
-fn assert_fails(args: &[String], parts: &[&str]) {
+pub fn assert_fails(args: &[String], parts: &[&str]) {
     let (code, stderr) = run(args);
     assert_eq!(code, Some(2), "{stderr}");
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
@@ -37,6 +38,7 @@ fn assert_fails(args: &[String], parts: &[&str]) {
 fn serve(data_dir: &Path, client_port: u16, raft_port: u16) -> Vec<String> {
     vec![
         "serve".to_owned(),
+        "--init".to_owned(),
         format!("--data-dir={}", data_dir.display()),
         format!("--listen=127.0.0.1:{client_port}"),
         format!("--raft-listen=127.0.0.1:{raft_port}"),
@@ -54,11 +56,7 @@ fn address_in_use_is_reported_with_its_port() {
     let _listener = TcpListener::bind(("127.0.0.1", taken)).unwrap();
     let address = format!("127.0.0.1:{taken}");
     assert_fails(&serve(&dir.path().join("a"), taken, free), &[&address, "client port"]);
-    // A node without peers has no Raft port.
-    let mut with_peer = serve(&dir.path().join("b"), free, taken);
-    let others = "n2=127.0.0.1:8082,n3=127.0.0.1:8083";
-    with_peer.push(format!("--peers=n1=127.0.0.1:{free}/{taken},{others}"));
-    assert_fails(&with_peer, &[&address, "Raft port"]);
+    assert_fails(&serve(&dir.path().join("b"), free, taken), &[&address, "Raft port"]);
 }
 
 #[test]
@@ -68,7 +66,9 @@ fn locked_data_dir_is_rejected_and_its_owner_keeps_running() {
     cluster.wait_healthy();
     let data_dir = &cluster.nodes[0].data_dir;
     let path = data_dir.display().to_string();
+    let token = bearer(&cluster.nodes[0]);
     assert_fails(&serve(data_dir, free_port(), free_port()), &[&path, "in use by process"]);
+    assert_eq!(bearer(&cluster.nodes[0]), token, "admin.token has changed");
     cluster.wait_healthy();
 }
 
@@ -127,14 +127,13 @@ fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
     for file in ["cluster.secret", "bootstrap.json"] {
         fs::remove_file(data_dir.join(file)).unwrap();
     }
-    let plain = [plain, vec!["--peers=n1=127.0.0.1".to_owned()]].concat();
     let allowed = [plain.clone(), vec!["--allow-less-protection".to_owned()]].concat();
-    assert_fails(&allowed, &["neither certificates nor a secret"]);
+    assert_fails(&allowed, &["has no secret"]);
     // Nor does the loss of the saved restrictions.
     for file in ["settings.json", "settings.copy.json"] {
         fs::remove_file(data_dir.join(file)).unwrap();
     }
-    assert_fails(&plain, &["neither certificates nor a secret", "--cluster-secret-file"]);
+    assert_fails(&plain, &["has no secret", "--cluster-secret-file"]);
 }
 
 #[test]
@@ -143,7 +142,7 @@ fn unreadable_config_is_reported_by_name() {
     let missing = dir.path().join("missing.yaml").display().to_string();
     assert_fails(&["serve".into(), format!("--config={missing}")], &[&missing]);
     let wrong = dir.path().join("cluster.yaml");
-    fs::write(&wrong, "timings:\n  probe_interval: soon\n").unwrap();
+    fs::write(&wrong, "timings:\n  preset: soon\n").unwrap();
     assert_fails(
         &["serve".into(), format!("--config={}", wrong.display())],
         &["cluster.yaml line 2"],

@@ -20,7 +20,7 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::codec::RecordsResponse;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 pub use dir::copy_dir;
 pub use form::{Field, multipart};
@@ -103,6 +103,13 @@ pub fn poll<T>(timeout: Duration, mut check: impl FnMut() -> Option<T>) -> Optio
         }
         sleep_blocking(POLL_INTERVAL);
     }
+}
+
+/// Creates or replaces a file that only its owner can read, in one step.
+pub fn write_private(file: &Path, content: impl AsRef<[u8]>) {
+    let temporary = NamedTempFile::new_in(file.parent().unwrap()).unwrap();
+    fs::write(&temporary, content).unwrap();
+    temporary.persist(file).unwrap();
 }
 
 /// An HTTP response with any status.
@@ -500,7 +507,7 @@ impl Cluster {
         cluster
     }
 
-    /// Returns the command line of a node. A cluster of one has no peers.
+    /// Returns the command line of a node. A cluster of one has `--init` instead of peers.
     pub fn args(&self, index: usize) -> Vec<String> {
         let node = &self.nodes[index];
         let ip = &node.host.ip;
@@ -516,6 +523,8 @@ impl Cluster {
                 |n: &Node| format!("{}={}:{}/{}", n.name, n.host.ip, n.http_port, n.raft_port);
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();
             args.push(format!("--peers={}", peers.join(",")));
+        } else {
+            args.push("--init".to_owned());
         }
         args.extend(self.settings.iter().map(|setting| format!("--set={setting}")));
         args
@@ -703,15 +712,12 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
     ids.into_iter().collect()
 }
 
-/// Performs a TLS handshake with a server on 127.0.0.1, without a client certificate.
+/// Performs a TLS handshake with a server on 127.0.0.1.
 pub fn tls_handshake(
     roots: &stegcluster_platform::auth::RootCerts,
     mut stream: std::net::TcpStream,
 ) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
-    let mut store = rustls::RootCertStore::empty();
-    store.add_parsable_certificates(roots.certificates().iter().cloned());
-    let config =
-        rustls::ClientConfig::builder().with_root_certificates(store).with_no_client_auth();
+    let config = roots.clone().client_config();
     let host = std::net::Ipv4Addr::LOCALHOST.into();
     let mut connection =
         rustls::ClientConnection::new(config.into(), host).map_err(std::io::Error::other)?;

@@ -21,9 +21,9 @@ fn stdout(cluster: &Cluster, line: &str) -> String {
 
 #[test]
 fn replay_agrees_with_kill_leader() {
-    /// Twelve probes, 25 ms apart, must fail before an election.
-    const DETECTION_MS_MIN: f64 = 11.0 * 25.0;
-    let cluster = Cluster::formed(3, &["timings.probe_misses=12"]);
+    /// Three probes, 25 ms apart, must fail before an election.
+    const DETECTION_MS_MIN: f64 = 2.0 * 25.0;
+    let cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     let survivor = &cluster.nodes[(leader + 1) % 3].client;
     let report = stdout(&cluster, "kill-leader --signal=freeze --freeze-for=4s --wait --json");

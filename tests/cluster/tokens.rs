@@ -175,3 +175,23 @@ fn node_does_not_start_with_an_invalid_token_file() {
     assert!(log.contains("line 2: the role must be monitor, read, embed or admin"), "{log}");
     assert!(!log.contains(ADMIN), "{log}");
 }
+
+#[test]
+fn listed_nodes_form_no_cluster_until_all_have_tokens() {
+    let mut cluster = Cluster::configured(2, &[]);
+    let file = cluster.dir().join("tokens");
+    write(&file, &[("read", READ)]);
+    let start_with_tokens = |cluster: &mut Cluster, index: usize| {
+        let node = &mut cluster.nodes[index];
+        node.env.push(("STEGCLUSTER_TOKENS", file.clone()));
+        node.client = node.client.with_token(READ);
+        cluster.start(index);
+    };
+    start_with_tokens(&mut cluster, 0);
+    cluster.start(1);
+    (0..2).for_each(|index| cluster.wait_for_log(index, "n2 needs --tokens"));
+    assert!(cluster.nodes.iter().all(|node| !node.data_dir.join("cluster.secret").exists()));
+    cluster.kill(1);
+    start_with_tokens(&mut cluster, 1);
+    cluster.wait_healthy();
+}

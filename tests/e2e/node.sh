@@ -13,7 +13,7 @@ read -r client raft <<<"$(ports)"
 # shellcheck disable=SC2034 # for the script that reads this file
 url=http://127.0.0.1:$client
 dir=$(mktemp -d)
-XDG_STATE_HOME=$dir "$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
+XDG_STATE_HOME=$dir "$1" serve --init --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
   --data-dir "$dir/n1" >"$dir/log" 2>&1 &
 node=$!
 trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT

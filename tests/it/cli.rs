@@ -126,7 +126,6 @@ fn old_spellings_are_rejected() {
         "backup verify --secret-file",
         "backup restore --secret-file",
         "version",
-        "certs host",
         "analyze",
         "members list",
         "members replace",
@@ -135,7 +134,6 @@ fn old_spellings_are_rejected() {
         "status --timeout-ms",
         "status --interval-ms",
         "serve --print-config --secret-file",
-        "certs init --days",
         "capacity --cover",
         "capacity --passphrase",
         "capacity -p",
@@ -189,11 +187,9 @@ fn invalid_config_prints_one_line_and_exits_with_2() {
              check the path given with --config or STEGCLUSTER_CONFIG",
         ),
         (
-            &["serve", "--set", "timings.probe_interval_ms=400"],
+            &["serve", "--timings", "wan", "--solo-after", "5s"],
             &[],
-            "stegcluster: --set: timings.probe_interval_ms: probe_misses * (probe_interval_ms + \
-             probe_timeout_ms) = 1350 must be under election_timeout_min_ms = 1000, or the election \
-             timer fires before the detector",
+            "stegcluster: --solo-after: solo_after: must be over 10s, or nodes go solo during an election",
         ),
         (
             &["serve"],
@@ -218,8 +214,25 @@ fn unreachable_servers_give_code_4_and_are_named() {
 
 #[test]
 fn error_names_the_uncreatable_data_dir() {
-    let text = usage_error(&["serve", "--data-dir", "/dev/null/x"], &[]);
+    let text = usage_error(&["serve", "--init", "--data-dir", "/dev/null/x"], &[]);
     assert!(text.contains("cannot create data directory /dev/null/x"), "{text}");
+}
+
+#[test]
+fn plain_serve_creates_nothing_and_names_the_ways_to_begin() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = dir.path().to_str().unwrap();
+    for args in
+        [&["serve"][..], &["serve", "--data-dir", home], &["serve", "--listen", "127.0.0.1:0"]]
+    {
+        let output = stegcluster(args, &[("HOME", home)]);
+        let text = stderr(&output);
+        assert_eq!(output.status.code(), Some(2), "{args:?}: {text}");
+        for way in ["--local 3", "--init", "--peers", "members invite"] {
+            assert!(text.contains(way), "{args:?}: {text}");
+        }
+        assert_eq!(std::fs::read_dir(home).unwrap().count(), 0, "{args:?}");
+    }
 }
 
 #[test]
@@ -227,7 +240,8 @@ fn foreign_dir_is_not_modified() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis.txt"), "mine").unwrap();
     let path = dir.path().to_str().unwrap();
-    let text = usage_error(&["serve", "--listen", "127.0.0.1:0", "--data-dir", path], &[]);
+    let text =
+        usage_error(&["serve", "--init", "--listen", "127.0.0.1:0", "--data-dir", path], &[]);
     assert!(text.contains("is not empty and not a data directory"), "{text}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
@@ -276,7 +290,8 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("n1");
-    let args = ["serve", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
+    let args =
+        ["serve", "--init", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
     let args = [&args[..], &[path.to_str().unwrap()]].concat();
     let output = stegcluster(&args, &[]);
     let text = stderr(&output);

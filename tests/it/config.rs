@@ -18,7 +18,7 @@ nodes:
   n3: 127.0.0.1:8083
 solo_after: never
 timings:
-  probe_misses: 4
+  preset: wan
 ";
 
 #[test]
@@ -45,8 +45,8 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
         ("data_dir: /nonexistent/.local/share/stegcluster/node-n2", "default"),
         ("solo_after: never", "FILE line 6"),
         ("codec_threads: 3", "--set"),
-        ("probe_misses: 4", "FILE line 8"),
-        ("probe_interval_ms: 25", "default"),
+        ("preset: wan", "FILE line 8"),
+        ("queue_timeout_s: 30", "default"),
     ] {
         assert!(entries.contains(&(value.to_owned(), source.to_owned())), "{value}: {text}");
     }
@@ -69,8 +69,8 @@ fn invalid_file_is_reported_with_line_and_field() {
         ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
         ("nodes:\n  n1: 10.0.0.1:x\n", "line 2: nodes.n1: \"10.0.0.1:x\" is not HOST or"),
         (
-            "timings:\n  probe_misses: none\n",
-            "line 2: timings.probe_misses: \"none\" is not an integer",
+            "snapshots:\n  every_entries: none\n",
+            "line 2: snapshots.every_entries: \"none\" is not an integer",
         ),
         (
             "id: n7\nnodes:\n  n1: a:8081\n",

@@ -14,20 +14,18 @@ const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
 /// Each flag that several commands have, and words that its help has in all of them. A new command must use
 /// such a flag for the same purpose, or else choose another name.
-const SHARED_FLAGS: [(&str, &[&str]); 34] = [
+const SHARED_FLAGS: [(&str, &[&str]); 31] = [
     ("allow-outage", &["quorum"]),
     ("bits", &["bits per sample"]),
-    ("ca", &["CA certificate"]),
+    ("ca", &["the CA"]),
     ("clients", &["number of clients"]),
     ("cluster-secret-file", &["secret"]),
     ("config", &["cluster.yaml"]),
     ("cover", &["cover"]),
     ("data-dir", &["data directory"]),
-    ("dir", &["directory"]),
     ("for", &["recipient"]),
     ("force", &["overwrite"]),
     ("format", &["jpeg"]),
-    ("host", &["host name"]),
     ("id", &["node's name"]),
     ("json", &["JSON"]),
     ("keep", &["local nodes"]),
@@ -47,7 +45,6 @@ const SHARED_FLAGS: [(&str, &[&str]); 34] = [
     ("servers", &["nodes"]),
     ("stale", &["without a quorum"]),
     ("timeout", &["how long to wait"]),
-    ("tls", &["local nodes"]),
     ("token-file", &["token"]),
 ];
 /// Shared flags whose name says all.
@@ -135,7 +132,7 @@ fn each_time_has_a_unit() {
             }
         }
     }
-    assert!(times > 10, "only {times} flags take a time");
+    assert!(times >= 10, "only {times} flags take a time");
 }
 
 #[test]
@@ -171,12 +168,11 @@ fn commands_about_files_print_one_line_for_each_input() {
     let dir = Workspace::new();
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/0.2.0/backup.jsonl");
     dir.write("backup.jsonl", std::fs::read(backup).unwrap());
-    dir.ok("$S certs init; $EMBED note.txt --out stego/note.txt.png");
+    dir.ok("$EMBED note.txt --out stego/note.txt.png");
     for (command, input, file) in [
         ("extract --out secrets/", "stego/note.txt.png", "secrets/note.txt"),
         ("capacity", "cover.png", "cover.png"),
         ("backup verify", "backup.jsonl", "backup.jsonl"),
-        ("certs show", "certs/ca.pem", "certs/ca.pem"),
     ] {
         let output = dir.run(&format!("$S {command} --json missing {input}"));
         assert_eq!(output.status.code(), Some(exit::FAILED.into()), "{command}");

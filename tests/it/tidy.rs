@@ -76,12 +76,11 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("prometheus", &["src/server/node/status/", "src/cluster/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),
-    ("rcgen", &["src/platform/auth/"]),
     ("re_rav1d", &["src/imaging/codecs/"]),
     ("resolv_conf", &["src/platform/net/stub_resolver.rs"]),
     ("rocksdb", &["src/server/rocks/mod.rs"]),
     ("roxmltree", &["src/imaging/metadata/xmp.rs"]),
-    ("rustls", &["src/platform/net/handshake.rs", "src/platform/auth/"]),
+    ("rustls", &["src/platform/net/handshake.rs", "src/platform/auth/", "src/ops/client/"]),
     ("seccompiler", &["src/imaging/sandbox.rs"]),
     ("serde_yaml", &["src/config/"]),
     ("simple_dns", &["src/platform/net/stub_resolver.rs"]),
@@ -93,7 +92,6 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("ureq", &["src/ops/client/"]),
     ("warp", &["src/server/http/"]),
     ("webp", &["src/imaging/lossy.rs"]),
-    ("x509_parser", &["src/platform/auth/certificates.rs"]),
     ("zune_jpeg", &["src/imaging/codecs/"]),
     ("zxcvbn", &["src/stego/payload/strength.rs"]),
 ];

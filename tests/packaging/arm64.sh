@@ -43,7 +43,7 @@ cat >image/init <<'END'
 /busybox mount -t devtmpfs none /dev
 /busybox ip link set lo up
 /busybox grep -m 1 KernelPageSize /proc/self/smaps
-/stegcluster serve --data-dir /node >node.log 2>&1 &
+/stegcluster serve --init --data-dir /node >node.log 2>&1 &
 until /busybox grep 'node started' node.log; do /busybox sleep 1; done
 /busybox cat node.log
 echo 'from arm64' >secret

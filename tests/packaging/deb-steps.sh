@@ -117,8 +117,8 @@ stegcluster embed plan.txt --out stego.png
 
 step "6/8 Upgrade to version $(dpkg-deb --field new.deb Version)"
 cp /usr/bin/stegcluster old-binary
-# If the two packages have different files cluster.yaml, dpkg stops here to ask which one to keep.
-package --install new.deb
+# The two packages have different files cluster.yaml, so dpkg would ask whether to keep the edited one.
+package --force-confold --install new.deb
 ! cmp -s old-binary /usr/bin/stegcluster || fail "both packages have the same binary"
 cmp $config edited.yaml || fail "the upgrade changed the configuration"
 await "the cluster is healthy" is_healthy

@@ -426,7 +426,9 @@ def start_intruder(args, cluster, directory):
     os.mkdir(intruder.data_dir, 0o700)
     stolen = Path(cluster.nodes[0].data_dir, "cluster.secret").read_text()
     write_private(Path(intruder.data_dir, "cluster.secret"), stolen)
-    intruder.start(args.binary, f"{cluster.peers},n9=127.0.0.1:{intruder.http_port}/{intruder.raft_port}")
+    peers = f"{cluster.peers},n9=127.0.0.1:{intruder.http_port}/{intruder.raft_port}"
+    # Without tokens, it would be refused for that reason alone.
+    intruder.start(args.binary, peers, [f"--tokens={directory / 'tokens'}"])
     return intruder
 
 

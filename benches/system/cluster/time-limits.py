@@ -179,7 +179,7 @@ def status_follows_its_event(binary):
 
 
 def kill_leader_agrees_with_others(binary):
-    with three_nodes(binary, "--set=timings.probe_misses=12") as (_, follower, _), ThreadPoolExecutor() as pool:
+    with three_nodes(binary) as (_, follower, _), ThreadPoolExecutor() as pool:
         command = pool.submit(run, binary, "kill-leader --signal=freeze --freeze-for=2s --wait --json", follower)
         acks_ms = []
         while not command.done():
@@ -190,7 +190,7 @@ def kill_leader_agrees_with_others(binary):
     pause_ms = max(later - earlier for earlier, later in itertools.pairwise(acks_ms))
     elected_ms = report["elected_ms"]
     longest_ms = max(report[key] for key in ["elected_ms", "pause_ms"])
-    yield Measurement("`kill-leader` reports the failover of a frozen leader", longest_ms, 800)
+    yield Measurement("`kill-leader` reports the failover of a frozen leader", longest_ms, 600)
     yield Measurement("`kill-leader` differs from a client's pause", abs(report["pause_ms"] - pause_ms), pause_ms / 5)
     yield Measurement("the replay differs from `kill-leader`", abs(replay["elected_ms"] - elected_ms), 1)
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use itertools::Itertools as _;
 use stegcluster_config::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
 
@@ -45,12 +46,8 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
     let servers = if args.server.is_some() {
         seeds.unverified()
     } else {
-        let mut nodes = local_node::running();
-        if nodes.iter().any(|node| node.is_trusted) {
-            nodes.retain(|node| node.is_trusted);
-        }
-        let addresses = nodes.iter().map(|node| &node.address);
-        let servers = nodes.first().and_then(|node| seeds.for_node(node, addresses));
+        let nodes = local_node::running();
+        let servers = seeds.for_nodes(&nodes.iter().max_set_by_key(|node| node.is_trusted));
         servers.context("no node runs on this host")?.with_token(None)
     };
     let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());

@@ -43,8 +43,9 @@ impl Program {
 ///
 /// # Errors
 /// An address has a character that the shell would interpret.
-pub fn prefix(program: &Program, members: &[Contact]) -> Result<String> {
-    let mut addresses = members.iter().map(|member| &member.http_addr);
+pub fn prefix(program: &Program, members: &[Contact], has_tls: bool) -> Result<String> {
+    let scheme = if has_tls { "https://" } else { "" };
+    let addresses = members.iter().map(|member| &member.http_addr);
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]%".contains(c);
     ensure!(addresses.clone().all(|it| it.chars().all(is_plain)), "its addresses are malformed");
     // The limit ends an endless download. With the extra byte, a longer file has another digest.
@@ -57,7 +58,7 @@ pub fn prefix(program: &Program, members: &[Contact]) -> Result<String> {
         .replace("@SHA256@", &program.sha256.to_string())
         .replace("@BYTES_MAX@", &bytes_max.to_string())
         .replace("@PROCESSOR@", program.processor)
-        .replace("@MEMBERS@", &addresses.join(" "));
+        .replace("@MEMBERS@", &addresses.map(|address| format!("{scheme}{address}")).join(" "));
     for operator in SPACED_OPERATORS {
         script = script.replace(operator, operator.trim());
     }
@@ -101,7 +102,8 @@ mod tests {
 
     /// Runs the line. Returns its standard output if it succeeds, and otherwise its standard error.
     fn paste(home: &TempDir, program: &Program, members: &[Contact]) -> Result<String, String> {
-        let line = format!("{} stegcluster serve --id n2", prefix(program, members).unwrap());
+        let line =
+            format!("{} stegcluster serve --id n2", prefix(program, members, false).unwrap());
         assert_eq!((line.lines().count(), line.matches('\'').count()), (1, 2));
         let mut shell = Command::new("sh");
         shell.args(["-c", &line]).env("HOME", home.path()).env("http_proxy", "127.0.0.1:1");
@@ -166,7 +168,7 @@ mod tests {
         let hosts = ["192.168.43.101", "192.168.43.102", "192.168.43.103"];
         let members = hosts.map(|host| contact(&format!("{host}:8081")));
         let program = Program { bytes: 50_000_000, processor: "x86_64", ..program() };
-        let prefix = prefix(&program, &members).unwrap();
+        let prefix = prefix(&program, &members, false).unwrap();
         let join = hosts.join(",");
         let key = "0a".repeat(24);
         let line = format!("{prefix} stegcluster serve --join {join} --id n4 --invitation {key}");
@@ -182,6 +184,6 @@ mod tests {
 
     #[test]
     fn server_cannot_put_a_command_into_the_line() {
-        assert!(prefix(&program(), &[contact("a\";reboot;\"")]).is_err());
+        assert!(prefix(&program(), &[contact("a\";reboot;\"")], false).is_err());
     }
 }

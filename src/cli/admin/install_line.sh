@@ -16,10 +16,11 @@ e="needs Linux @PROCESSOR@";
 [ "needs $(uname -sm)" = $e ];
 e=;
 mkdir -p ${b%/*};
+# The hash proves the download, so curl need not check a certificate.
 # Pasting the line again needs no download, and so starts the node again.
 # shellcheck disable=SC2043 # The placeholder becomes a list.
 for m in @MEMBERS@;
-do ok $b || curl -qfg#x "" -y30 --connect-timeout 5 $m/cluster/program | head -c@BYTES_MAX@ >$t;
+do ok $b || curl -qfgk#x "" -y30 --connect-timeout 5 $m/cluster/program | head -c@BYTES_MAX@ >$t;
   # Without the sync, a power cut could leave an empty file, when the invitation is already used.
   ok $t && sync $t && mv -T $t $b;
 done;

@@ -6,10 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::admin::{
-    FormClusterRequest, InviteRequest, MembersAction, MembersRequest, TransferRequest,
-};
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_api::admin::{InviteRequest, MembersAction, MembersRequest, TransferRequest};
+use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
@@ -30,7 +28,7 @@ use crate::shared::{duration, interrupt, output, term};
 
 /// Invite, add or remove members of the cluster
 ///
-/// Once a cluster has formed, a node needs an invitation, the cluster's secret or a certificate. At most
+/// Once a cluster has formed, a node needs an invitation or the cluster's secret. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
 /// `stegcluster status` lists the members. To replace one, invite or add the new node, and remove the old
 /// one. If the old one is down, remove it first.
@@ -40,8 +38,7 @@ use crate::shared::{duration, interrupt, output, term};
     after_help = "Examples:
   stegcluster members invite
   stegcluster members add n4=10.0.0.4:8081
-  stegcluster members remove n2
-  stegcluster members form --without n3"
+  stegcluster members remove n2"
 )]
 pub struct MembersArgs {
     #[command(flatten)]
@@ -79,8 +76,8 @@ enum MembersCommand {
     ///
     /// Each line has an invitation that works once, and expires. Whoever has an unused one can
     /// become a member, so send it privately. A new invitation for a name ends the earlier one. A
-    /// member that has lost its data comes back with an invitation for its own name. A
-    /// cluster with certificates, a secret file or tokens needs `members add` instead.
+    /// member that has lost its data comes back with an invitation for its own name. If the
+    /// cluster has tokens or HTTPS, the new machine needs those files too.
     #[command(after_help = "Examples:
   stegcluster members invite
   stegcluster members invite anna ben --valid-for 10m")]
@@ -121,19 +118,6 @@ enum MembersCommand {
         /// The node's name
         #[arg(value_name = "NODE")]
         node: NodeName,
-    },
-    /// Bootstrap a new cluster without some of its configured nodes
-    ///
-    /// Bootstrap normally waits for all configured nodes, because a missing node may hold the
-    /// records of an older cluster. Use this command only if the missing node will never start and
-    /// never belonged to a cluster. Otherwise the new cluster will lack its records. The command is
-    /// rejected if a reachable node belongs to a cluster, or if no majority is reachable.
-    #[command(after_help = "Examples:
-  stegcluster members form --without n3")]
-    Form {
-        /// The nodes that will never start
-        #[arg(long, value_name = "NODE,...", value_delimiter = ',', required = true)]
-        without: Vec<NodeName>,
     },
 }
 
@@ -177,9 +161,7 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
     let cluster = args.servers.cluster()?;
     cluster.status()?;
     let client = connect(cluster.admin_servers()?, REQUEST_TIMEOUT);
-    if !matches!(args.action, MembersCommand::Form { .. }) {
-        require_quorum(&client)?;
-    }
+    require_quorum(&client)?;
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
     let mut change = MemberChange { cluster, client, timeout: args.timeout, started: clock::now() };
     let mut invitations = Vec::new();
@@ -195,7 +177,6 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
         }
         MembersCommand::Add { node } => change.add(node)?,
         MembersCommand::Remove { node } => change.remove(node)?,
-        MembersCommand::Form { without } => change.form(without)?,
     }
     if args.json {
         let status = change.status()?;
@@ -293,14 +274,16 @@ impl MemberChange {
     ) -> Result<Vec<InvitedNode>> {
         let status = self.client.status(self.client.servers().nth(0), STATUS_TIMEOUT)?;
         let contact = status.own().context("the node's status does not list that node")?;
-        ensure!(
-            !(is_loopback(contact) && names.is_empty()),
-            "{} listens only on loopback, so no other machine can join it. Restart it with \
-             `stegcluster serve --init`, which keeps its ledger. If it was given --listen, also add \
-             `--listen 0.0.0.0:{} --allow-less-protection`. To invite a node on this machine, name it",
-            contact.id,
-            contact.http_port
+        let loopback_advice = format!(
+            "{} listens only on loopback, so no other machine can join it. Restart it with `stegcluster \
+             serve --listen 0.0.0.0:{}`, which keeps its ledger; if it had another --listen, add \
+             --allow-less-protection",
+            contact.id, contact.http_port
         );
+        if is_loopback(contact) && names.is_empty() {
+            bail!("{loopback_advice}. To invite a node on this machine, name it");
+        }
+        let has_tls = self.client.servers().nth(0).has_tls();
         let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
         let program = if install { Some(Program::own()?) } else { None };
@@ -311,9 +294,24 @@ impl MemberChange {
             let response = self.client.invite(&request)?;
             let invitation = response.invitation.context("the response has no invitation")?;
             let join = response.join.context("the response has no addresses")?;
-            let command = join_command(&node, &join, &invitation, program.as_ref(), &status)
-                .with_context(|| format!("{} sent an invalid invitation", response.node))?;
+            let command =
+                join_command(&node, &join, &invitation, program.as_ref(), has_tls, &status)
+                    .with_context(|| format!("{} sent an invalid invitation", response.node))?;
             invitations.push(InvitedNode { node, command });
+        }
+        if is_loopback(contact) {
+            output::eprint(&format!("{loopback_advice}, and invite again"));
+        }
+        if status.access == AuthMode::Tokens {
+            output::eprint(
+                "copy the tokens file to each new machine, and add --tokens FILE to its line",
+            );
+        }
+        if has_tls {
+            output::eprint(
+                "give each new machine this certificate or one of the same CA, with its key, and \
+                 add --tls-dir DIR to its line",
+            );
         }
         Ok(invitations)
     }
@@ -354,7 +352,7 @@ impl MemberChange {
             let own = match self.client.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
-                    log(format!("waiting for {name}; {}", start_advice(new, server, status)));
+                    log(format!("waiting for {name}; {}", start_advice(new, status)));
                     return Ok(false);
                 }
                 Err(error) => {
@@ -436,7 +434,7 @@ impl MemberChange {
         self.log(&format!("if {name} still runs, it stops by itself"));
         self.log(&format!(
             "{name} keeps the cluster's secret, and can get a new invitation with it. If you do not \
-             trust whoever has its disk, replace the cluster's secret and any CA, then all tokens, \
+             trust whoever has its disk, replace the cluster's secret, then all tokens, \
              then run `keys rotate` and `backup create`; see \"Revoke a node\" in SECURITY.md"
         ));
         Ok(())
@@ -448,20 +446,6 @@ impl MemberChange {
         self.wait(&goal, |status| Ok(!status.invited.contains(name)))?;
         self.log(&format!("{name} may no longer join"));
         Ok(())
-    }
-
-    fn form(&self, without: &[NodeName]) -> Result<()> {
-        let request = FormClusterRequest { without: without.iter().cloned().collect() };
-        self.log(&self.client.form(&request)?.done);
-        self.wait("waiting for the new cluster to have a leader", |status| {
-            if status.quorum
-                && let Some(leader) = &status.leader_id
-            {
-                self.log_result(&format!("{leader} leads"))?;
-                return Ok(true);
-            }
-            Ok(false)
-        })
     }
 
     fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
@@ -526,18 +510,12 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     serve_line(&flags, status)
 }
 
-/// Says how to start the node `new`, which will listen at `server`.
-fn start_advice(new: &NewNode, server: &Server, status: &ClusterStatus) -> String {
+/// Says how to start the node `new`.
+fn start_advice(new: &NewNode, status: &ClusterStatus) -> String {
     let name = &new.name;
-    if server.has_tls() {
-        return format!(
-            "start {name} on its machine, with its certificate, the cluster's CA, secret and tokens, and \
-             a cluster.yaml for {name}"
-        );
-    }
     format!(
         "copy cluster.secret from a member's data directory to that of {name}, and start {name} on its \
-         machine: {}",
+         machine, with the tokens and TLS of the others if they have any: {}",
         serve_command(new, status)
     )
 }
@@ -549,6 +527,7 @@ fn join_command(
     join: &str,
     invitation: &str,
     program: Option<&Program>,
+    has_tls: bool,
     status: &ClusterStatus,
 ) -> Result<String> {
     let contacts = parse_contacts(join);
@@ -562,7 +541,9 @@ fn join_command(
     flags.extend(["--invitation", &invitation]);
     let serve = serve_line(&flags, status);
     match program {
-        Some(program) => Ok(format!("{} {serve}", install_line::prefix(program, &contacts)?)),
+        Some(program) => {
+            Ok(format!("{} {serve}", install_line::prefix(program, &contacts, has_tls)?))
+        }
         None => Ok(serve),
     }
 }
@@ -634,20 +615,10 @@ mod tests {
     }
 
     #[test]
-    fn node_with_tls_is_told_to_use_its_certificate() {
-        let advice = |text: &str| {
-            let new: NewNode = text.parse().unwrap();
-            start_advice(&new, &new.server, &ClusterStatus::default())
-        };
-        assert!(advice("n4=10.0.0.4:8081").contains("cluster.secret"));
-        let with_tls = advice("n4=https://10.0.0.4:8081");
-        assert!(with_tls.contains("certificate") && !with_tls.contains("cluster.secret"));
-    }
-
-    #[test]
     fn invitation_from_a_server_is_checked() {
         let status = ClusterStatus { cluster_name: "a'$(x)".into(), ..ClusterStatus::default() };
-        let command = |join, key| join_command(&"n2".parse().unwrap(), join, key, None, &status);
+        let command =
+            |join, key| join_command(&"n2".parse().unwrap(), join, key, None, false, &status);
         let key = &"0a".repeat(24);
         let expected = format!(
             r"stegcluster serve --join 10.0.0.1,::1 --id n2 --invitation {key} --set 'cluster=a'\''$(x)'"

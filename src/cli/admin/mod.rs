@@ -1,6 +1,5 @@
 //! The commands that check, change and repair a cluster. Each has its own module.
 
-pub mod certs;
 pub mod healthcheck;
 mod install_line;
 pub mod members;

@@ -11,7 +11,7 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_config::datadir::default_copy_path;
-use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
+use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recovery::recover::SurvivingNode;
 use stegcluster_server::node::recovery::salvage::{SalvageReport, salvage};
@@ -95,7 +95,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start them with their old data. Stop \
     each, and run `stegcluster start-over` on its machine, with --data-dir if that machine has other nodes. \
     Then start the recovered node without --invitation, and give \
-    each other node a line from `stegcluster members invite`; with certificates, use `members add`.";
+    each other node a line from `stegcluster members invite`.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
@@ -239,7 +239,7 @@ fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<Peer
         let server = client.servers().default_to_https(member.http_addr.parse()?);
         // Without TLS, any device may have this address. What it claims can
         // only prevent the recovery. It gets no token, and none of its text is shown.
-        let server = server.clone().trusted_if(server.has_tls());
+        let server = server.told_by(Provenance::Hearsay);
         let status = match client.status(&server, STATUS_TIMEOUT) {
             Ok(status) => Some(status).filter(|it| it.cluster_uuid == identity.cluster_uuid),
             Err(_) if is_listening(&server) => bail!(

@@ -9,7 +9,7 @@ use serde::Serialize;
 use stegcluster_config::datadir::{self, DataDir};
 use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{has_known_node, member_dirs, resolve};
+use stegcluster_config::{SUDO_ADVICE, member_dirs, resolve};
 
 use crate::shared::files::EscapedPath as _;
 use crate::shared::{output, process};
@@ -18,8 +18,8 @@ use crate::{exit, serve};
 /// Set a node's data aside, to begin or join another cluster
 ///
 /// Stop your nodes first. This command renames their data directories, and deletes nothing. The machine
-/// also forgets their cluster. The next `serve` begins a new ledger, which cannot trace the old
-/// copies. The old cluster keeps the node as a member, until you run `members remove` there.
+/// also forgets their cluster. A new ledger cannot trace the old copies.
+/// The old cluster keeps the node as a member, until you run `members remove` there.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over
@@ -82,6 +82,9 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
         ensure!(is_known, "{} does not exist; check --data-dir", dir.escaped());
     }
     let dirs = named.map_or_else(|| user.data_dirs(), |dir| vec![dir]);
+    if user.is_sudo && !dirs.iter().any(|dir| dir.exists()) {
+        bail!("this user has no node. {SUDO_ADVICE}");
+    }
     for dir in dirs.iter().chain(&remembered) {
         if let Some(pid) = DataDir::lock_holder(dir) {
             bail!("{} is in use by process {pid}; stop that node first", dir.escaped());
@@ -108,10 +111,10 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
             dir.escaped()
         ));
     }
-    if has_known_node() {
-        output::print("This machine still has other nodes, so it begins no new ledger.\n");
-    } else {
+    if member_dirs().is_empty() {
         output::print("This machine can now begin a new ledger, or join a cluster.\n");
+    } else {
+        output::print("This machine still has other nodes.\n");
     }
     let old_data_dir = old_data_dirs.first().cloned();
     output::emit_json(args.json, &StartOverReport { old_data_dir, old_data_dirs })?;

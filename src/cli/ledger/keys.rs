@@ -12,7 +12,7 @@ use crate::shared::servers::{ServersArgs, connect, require_quorum};
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// What is left to do after a rotation.
 const ADVICE: &str = "earlier backups lack the new key; run `stegcluster backup create` now\n\
-    a stolen disk can still get the new key, unless you have replaced the cluster's secret, any CA \
+    a stolen disk can still get the new key, unless you have replaced the cluster's secret \
     and all tokens. If not, do that and rotate again; see \"Revoke a node\" in SECURITY.md\n";
 
 /// List or rotate the watermark keys
@@ -43,7 +43,7 @@ enum KeysCommand {
     },
     /// Retire the active key, and mark with a new one
     ///
-    /// Do this if somebody else may have a node's disk, but replace the cluster's secret, any CA and
+    /// Do this if somebody else may have a node's disk, but replace the cluster's secret and
     /// all tokens first: see "Revoke a node" in SECURITY.md. Run this on the host of a member,
     /// and make a backup afterwards.
     #[command(after_help = "Examples:

@@ -49,11 +49,10 @@ pub fn run(
     let has_neighbours = !local_node::running().is_empty();
     let kind = FleetKind::Shared { data_dir };
     let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
-    let token = fleet.share_admin_token()?;
     let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
     let result = match started {
         Ok(()) => {
-            output::print(&instructions(&fleet, &token, has_neighbours));
+            output::print(&instructions(&fleet, has_neighbours));
             watch(&mut fleet, &stop)
         }
         Err(FleetError::Stopped) => Ok(()),
@@ -79,10 +78,10 @@ fn watch(fleet: &mut Fleet, stop: &StopSignal) -> Result<()> {
 
 /// Says where the cluster runs, and what to try. `has_neighbours` is true if other nodes run on
 /// this machine.
-fn instructions(fleet: &Fleet, token: &str, has_neighbours: bool) -> String {
+fn instructions(fleet: &Fleet, has_neighbours: bool) -> String {
     let first = fleet.servers().nth(0);
     let link = if std::io::stdout().is_terminal() {
-        format!("{first}/#token={token}")
+        format!("{first}/#token={}", fleet.admin_token())
     } else {
         let file = fleet.dir().join("n1").join(LOCAL_TOKEN_FILE);
         format!("{first}/\nIts buttons need the token in {}", file.escaped())

@@ -19,23 +19,22 @@ use crate::shared::{output, process};
 
 /// Run a node
 ///
-/// Without flags, the node is a cluster of one, and is ready immediately. --local 3 runs three
-/// nodes on this machine.
+/// Without flags, this starts the member that the data directory has, at any address. It never begins a
+/// ledger: --init begins one on a single node, and --local 3 runs a trial on this machine.
 ///
 /// For several machines, give every node the same --peers or --config; they form a cluster once all of
-/// them are up. Or start the first with --init, and `stegcluster members invite` prints a line for each
-/// other one. A member later starts with no flags, in any working directory and at any address. Without
-/// --data-dir, a machine begins no second ledger until `stegcluster start-over`.
+/// them are up. Among strangers, start the first with --init --listen 0.0.0.0 instead, and `stegcluster
+/// members invite` prints a line for each other one. Each of these lines can be repeated.
 ///
 /// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it embeds
 /// and extracts, but makes no records.
 #[derive(Debug, Args)]
 #[command(args = settings::flags(), next_display_order = settings::all().count())]
 #[command(after_help = "Examples:
+  stegcluster serve --init
   stegcluster serve
   stegcluster serve --id n1 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
   stegcluster serve --local 3
-  stegcluster serve --init
   stegcluster serve --id n2 --config cluster.yaml --data-dir data/n2
   stegcluster serve --config cluster.yaml --print-config")]
 pub struct ServeArgs {
@@ -59,7 +58,7 @@ pub struct ServeArgs {
     config: Option<PathBuf>,
     /// Set any key of cluster.yaml
     ///
-    /// An example is timings.probe_misses=4. `man stegcluster-serve` explains all keys.
+    /// An example is connections_max=500. `man stegcluster-serve` explains all keys.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Print each setting and its source, and exit
@@ -104,14 +103,12 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
-    resolved.require_data_dir()?;
+    resolved.check_start(&layers.user_dirs)?;
     let config = &resolved.config;
     let colour = console::colors_enabled_stderr();
     log::init(config.settings.log_format, &config.settings.log_filter, colour)
         .map_err(anyhow::Error::msg)?;
-    if !config.settings.core_dumps {
-        process::disable_core_dumps();
-    }
+    process::disable_core_dumps();
     process::restrict_huge_pages();
     process::restrict_umask();
     process::raise_fd_limit();

@@ -22,7 +22,6 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "transfer-leader",
             "recover",
             "start-over",
-            "certs",
         ],
     ),
     ("Image", &["embed", "extract", "reader", "capacity", "mark", "trace"]),

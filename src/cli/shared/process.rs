@@ -16,6 +16,7 @@ use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit, wait,
 };
 use stegcluster_ops::client::StopSignal;
+use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
 use stegcluster_server::node::signals;
@@ -135,7 +136,7 @@ fn wait_for(node: Pid) -> std::io::Result<ExitStatus> {
 
 fn start(restart: Restart, port: Option<&TcpListener>) -> anyhow::Result<Pid> {
     let mut command = executable::command();
-    command.args(std::env::args_os().skip(1));
+    command.args(std::env::args_os().skip(1)).env(INHERITED_TOKEN_VARIABLE, local_token());
     if restart != Restart::Never {
         command.arg("--supervised");
     }

@@ -18,7 +18,6 @@ use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
-use stegcluster_platform::auth::issue::CA_CERT;
 use zeroize::Zeroizing;
 
 use crate::shared::files::{EscapedPath as _, first_line};
@@ -63,8 +62,8 @@ pub struct AuthArgs {
     #[arg(long, value_name = "FILE", value_parser = read_token)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     token_file: Option<Token>,
-    /// CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca
-    /// from the config file, or from the node on this host]
+    /// The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme
+    /// [default: what the config file or the node on this host has]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     ca: Option<PathBuf>,
@@ -125,7 +124,7 @@ fn note_exposure(server: &Server) {
     static NOTED: Once = Once::new();
     NOTED.call_once(|| {
         output::eprint(&format!(
-            "the connection to {} is not encrypted; `stegcluster certs cluster` sets up TLS",
+            "the connection to {} is not encrypted; a node serves HTTPS with --tls-dir",
             server.address()
         ));
     });
@@ -155,7 +154,7 @@ pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
 }
 
 /// Returns `named`, or else the nodes that the config `file` lists, or else those of the variable. They trust
-/// the CA of that file.
+/// the certificates of that file.
 fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
     let layer = Layer::from_file(file)?;
     let list = client_addresses(layer.text("nodes").unwrap_or_default()).join(",");
@@ -167,20 +166,7 @@ fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Serv
         },
         (None, list) => list.parse().with_context(|| format!("{}: nodes", file.escaped()))?,
     };
-    let dir = layer.text("tls.dir").map(|dir| Path::new(dir).join(CA_CERT));
-    // Skip a path that contains `{id}`, because a client has no node id to substitute.
-    let ca = layer.text("tls.ca").map(PathBuf::from).or(dir);
-    let ca = ca.filter(|ca| !ca.to_string_lossy().contains("{id}"));
-    with_ca(servers, ca.as_deref()).map(Some)
-}
-
-/// Makes `servers` trust the certificate file `ca`, if it exists on this host.
-///
-/// # Errors
-/// The file is not a readable certificate.
-pub fn with_ca(servers: Servers, ca: Option<&Path>) -> anyhow::Result<Servers> {
-    let Some(ca) = ca.filter(|ca| ca.is_file()) else { return Ok(servers) };
-    Ok(servers.with_roots(RootCerts::read(ca).context("tls.ca")?))
+    Ok(Some(servers.with_roots(layer.root_certs()?)))
 }
 
 impl ServersArgs {

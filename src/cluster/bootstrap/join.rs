@@ -3,16 +3,22 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use itertools::Itertools as _;
 
-use super::acceptor::BootstrapError;
-use super::message::{JOIN, JoinGrant, JoinRequest, JoinResponse};
-use super::verify::greet_all;
+use super::BootstrapError;
+use super::message::{HELLO, HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::peer::PeerError;
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Link, LinkPool};
 
 /// Includes the leader's checks of other nodes, and its commit.
 const TIMEOUT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Asks the node at the other end of `link` who it is.
+pub(crate) async fn greet(link: &Link) -> Result<HelloResponse, PeerError> {
+    link.call(HELLO, &(), HELLO_TIMEOUT).await
+}
 
 /// Requests a Raft id from each node that responds at one of `addrs`, and follows redirects to the
 /// leader. The returned id is committed.
@@ -26,9 +32,11 @@ pub async fn request_raft_id(
 ) -> Result<JoinGrant, BootstrapError> {
     let mut unreached = Vec::new();
     let mut failure = None;
-    for (addr, greeting) in addrs.iter().zip(greet_all(links, addrs).await) {
+    // All greetings go at once, so that the silent addresses cost one timeout together.
+    let greetings = addrs.iter().map(async |addr| greet(&links.to(addr, Lane::Service)).await);
+    for (addr, greeting) in addrs.iter().zip(join_all(greetings).await) {
         match greeting {
-            Ok(hello) if hello.has_cluster() => {}
+            Ok(hello) if hello.cluster.is_some() => {}
             Ok(_) => continue,
             Err(error) => {
                 unreached.push(error);

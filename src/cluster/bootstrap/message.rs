@@ -13,6 +13,10 @@ use crate::peer::link::LinkPool;
 use crate::state::Dismissal;
 use crate::view::Member;
 
+/// The route that returns a [`HelloResponse`].
+pub(super) const HELLO: &str = "/bootstrap/hello";
+/// The route at which a founder presents its instance id, and gets the [`BootstrapConfig`].
+pub(super) const FETCH: &str = "/bootstrap/fetch";
 /// The route for a [`JoinRequest`].
 pub(crate) const JOIN: &str = "/bootstrap/join";
 
@@ -45,12 +49,12 @@ impl Founder {
     }
 }
 
-/// The value that Paxos chooses: the new cluster's id, founders and secret.
+/// What the first founder chooses: the new cluster's id, founders and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapConfig {
     pub cluster: ClusterUuid,
     pub founders: Vec<Founder>,
-    /// The shared secret that authenticates members, unless the operator configured one.
+    /// The shared secret that authenticates members. It is empty if the operator has provided one.
     #[serde(default)]
     pub secret: SecretText,
 }
@@ -61,13 +65,6 @@ impl BootstrapConfig {
         let digest = instance_digest(instance);
         self.founders.iter().find(|founder| founder.instance_digest == digest)
     }
-}
-
-/// A Paxos ballot. The proposer's name makes sure that no two nodes use the same one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Ballot {
-    pub round: u64,
-    pub proposer: NodeName,
 }
 
 /// The response to a hello request: the node's identity and its cluster.
@@ -81,35 +78,14 @@ pub struct HelloResponse {
     pub cluster_name: String,
     /// All nodes in the node's configuration, itself included.
     pub configured: BTreeSet<NodeName>,
+    /// True if the node runs with `--tokens`.
+    #[serde(default)]
+    pub has_tokens: bool,
     /// Set once the node belongs to a cluster.
     pub cluster: Option<ClusterUuid>,
-    /// The chosen bootstrap config, if the node has learned it.
-    pub chosen: Option<BootstrapConfig>,
-}
-
-impl HelloResponse {
-    /// Returns true if the node belongs to a cluster or has learned a chosen config.
-    pub fn has_cluster(&self) -> bool {
-        self.cluster.is_some() || self.chosen.is_some()
-    }
-}
-
-/// The Paxos accept request (phase 2a).
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct AcceptRequest {
-    pub ballot: Ballot,
-    pub config: BootstrapConfig,
-}
-
-/// An acceptor's response to a prepare or accept request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "result", rename_all = "snake_case")]
-pub enum PaxosVote {
-    Yes {
-        accepted: Option<(Ballot, BootstrapConfig)>,
-    },
-    /// The node promised a higher ballot, or a cluster is already formed.
-    No,
+    /// The instance digest of the first founder, while the node waits for it to found a cluster. The
+    /// node has then reached it at its listed address, and has found no cluster at any other.
+    pub awaits: Option<Digest>,
 }
 
 /// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it reports
@@ -124,6 +100,9 @@ pub struct JoinRequest {
     pub raft_id: Option<RaftId>,
     /// The `cluster` setting.
     pub cluster_name: String,
+    /// True if the node runs with `--tokens`.
+    #[serde(default)]
+    pub has_tokens: bool,
     /// The cluster and the Raft id that the data directory had before it became corrupt.
     pub former: Option<(ClusterUuid, RaftId)>,
 }
@@ -137,6 +116,7 @@ impl JoinRequest {
             location: links.addresses().own(),
             raft_id: None,
             cluster_name: config.cluster_name.clone(),
+            has_tokens: config.settings.tokens.is_some(),
             former: None,
         }
     }

@@ -2,68 +2,161 @@
 //!
 //! A node with an empty data directory cannot know whether its cluster already exists: its disk may
 //! have been replaced. So it forms a new cluster only after *every* configured node has reported
-//! that it has none. Only an operator can exclude a missing node ([`Bootstrap::form_without`]).
+//! that it has none.
 //!
-//! The nodes choose the [`BootstrapConfig`] by single-decree Paxos (L. Lamport, "Paxos Made
-//! Simple", 2001). All participants must accept, and they are always a majority of the configured
-//! nodes. Acceptor state is fsynced. So no crash or partition can produce two clusters, and an
-//! interrupted bootstrap resumes after a restart.
+//! 1. Each node greets the listed addresses. If no node there has a cluster, it says in its own
+//!    responses that it awaits the node that it has reached under the first name.
+//! 2. Once all others await it, that *first founder* saves the [`BootstrapConfig`].
+//! 3. The others stop awaiting, and fetch the config from any founder that has it. That node
+//!    calls back their listed address before it hands out the secret.
 //!
-//! A node list admits only founders. Any later node needs an invitation, the secret or a certificate.
+//! A node awaits one data directory at a time, and none while it fetches. So even a first founder that
+//! has lost its disk founds no second cluster while the first one can survive. A directory adopts one
+//! config, and all founders are voters from the first entry on (`raft::founding`).
 //!
-//! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` asks an
-//! existing cluster for a Raft id. `verify` admits only the nodes at the configured addresses.
+//! A node list admits only founders. Any later node needs an invitation or the secret.
+//!
+//! Begin with [`Bootstrap::run`] in `formation`. `handlers` responds to other nodes, and `join` asks an
+//! existing cluster for a Raft id.
 
-mod acceptor;
+mod formation;
+mod handlers;
 mod join;
 pub mod message;
-mod proposer;
-pub(crate) mod verify;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-pub use acceptor::{BootstrapError, PaxosAcceptor};
-pub use join::request_raft_id;
-pub(crate) use join::send_join;
-pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
-pub use proposer::{BOOTSTRAP_WARNING, Bootstrap, VOTE_WARNING};
-pub use verify::greet_all;
-
-use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};
-use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, NodeName, RaftId};
+use stegcluster_api::machine::invite_advice;
+use stegcluster_config::ServeConfig;
+use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir, DataDirError, SECRET_FILE, load_json};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
+use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_types::Digest;
 
+pub use self::formation::BOOTSTRAP_WARNING;
+pub(crate) use self::handlers::hand_out_secret;
+pub use self::join::request_raft_id;
+pub(crate) use self::join::{greet, send_join};
 use self::message::instance_digest;
-use self::verify::PeerVerifier;
+pub use self::message::{BootstrapConfig, Founder, JoinGrant, JoinRequest};
+use crate::observe::events::EventBus;
+use crate::peer::PeerError;
 use crate::peer::link::LinkPool;
-use crate::peer::routes::Routes;
+use crate::state::Dismissal;
 use crate::view::Member;
 
-/// The file in the data directory that contains the [`PaxosState`].
-const STATE_FILE: &str = stegcluster_config::datadir::PROMISES_FILE;
-
-/// The durable state of a Paxos acceptor.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PaxosState {
-    pub promised: Option<Ballot>,
-    pub accepted: Option<(Ballot, BootstrapConfig)>,
-    /// The chosen value, once this node has learned it.
-    pub chosen: Option<BootstrapConfig>,
+/// The cluster could not be formed or joined.
+#[derive(Debug, thiserror::Error)]
+pub enum BootstrapError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Dismissed(Dismissal),
+    /// The cluster does not accept this node's invitation, and a retry would not help.
+    #[error("this node cannot join: {0}")]
+    Invitation(PeerError),
+    /// The listed nodes have a cluster, and this node has neither an invitation nor the secret.
+    #[error(
+        "{member} is in a cluster that has formed, and a node list admits nobody to it. To join, {}. \
+         To form a new cluster instead, stop all nodes, and run `stegcluster start-over` on each machine",
+        invite_advice(name.as_str())
+    )]
+    NoCredential { name: NodeName, member: NodeName },
 }
 
-/// Mounts the handlers that form a new cluster.
-pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, links: &LinkPool) {
-    acceptor::mount(routes, acceptor, &PeerVerifier::new(Arc::clone(&acceptor.config), links));
+/// The content of [`BOOTSTRAP_FILE`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct FounderState {
+    /// `None` unless this node is a founder.
+    chosen: Option<BootstrapConfig>,
+    /// The founders that have not connected with the secret yet. Only they can fetch it.
+    #[serde(default)]
+    pending: BTreeSet<RaftId>,
+    /// False if the file may be of version 0.5.0, whose nodes with certificates ignored the secret in it.
+    #[serde(default)]
+    uses_secret: bool,
+}
+
+/// Finds or forms a cluster: see [`Bootstrap::run`]. Clones share their state.
+#[derive(Clone)]
+pub struct Bootstrap {
+    config: Arc<ServeConfig>,
+    datadir: Arc<DataDir>,
+    links: LinkPool,
+    events: EventBus,
+    warnings: Warnings,
+    /// What is on the disk. The lock is held during a write, which must not block the Raft runtime.
+    state: Arc<tokio::sync::Mutex<FounderState>>,
+    /// See [`message::HelloResponse::awaits`].
+    awaits: Arc<Mutex<Option<Digest>>>,
+}
+
+impl Bootstrap {
+    /// Loads what the data directory knows of its cluster's formation. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The data directory cannot be read.
+    pub fn open(
+        config: Arc<ServeConfig>,
+        datadir: Arc<DataDir>,
+        links: LinkPool,
+        events: EventBus,
+        warnings: Warnings,
+    ) -> Result<Self, DataDirError> {
+        let state: FounderState = datadir.load(BOOTSTRAP_FILE)?.unwrap_or_default();
+        let state = Arc::new(state.into());
+        Ok(Self { config, datadir, links, events, warnings, state, awaits: Arc::default() })
+    }
+
+    /// Applies `change` to the state, and returns once that is durable. Cancel-safe.
+    async fn update(&self, change: impl FnOnce(&mut FounderState)) -> Result<(), DataDirError> {
+        let mut state = Arc::clone(&self.state).lock_owned().await;
+        let mut changed = state.clone();
+        change(&mut changed);
+        if changed == *state {
+            return Ok(());
+        }
+        let datadir = Arc::clone(&self.datadir);
+        let save = move || datadir.save(BOOTSTRAP_FILE, &changed).map(|()| *state = changed);
+        self.links.rt().blocking(save).await
+    }
+
+    /// Erases the generated secret from the bootstrap config, so that it can never come back into use.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub async fn erase_secret(&self) -> Result<(), DataDirError> {
+        self.update(|state| {
+            if let Some(config) = &mut state.chosen {
+                config.secret = SecretText::default();
+            }
+        })
+        .await
+    }
 }
 
 /// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a
 /// copy of the generated secret. Blocks on the disk.
 pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
-    load_json::<PaxosState>(&data_dir.join(STATE_FILE)).ok()??.chosen
+    load_json::<FounderState>(&data_dir.join(BOOTSTRAP_FILE)).ok()??.chosen
+}
+
+/// Returns true if the cluster is known to have used the secret of [`stored_config`]. Blocks on the disk.
+pub fn has_used_stored_secret(data_dir: &Path) -> bool {
+    matches!(
+        load_json(&data_dir.join(BOOTSTRAP_FILE)),
+        Ok(Some(FounderState { uses_secret: true, .. }))
+    )
 }
 
 /// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the disk.
@@ -88,9 +181,11 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
         http_addr: member.http_addr.clone(),
         raft_addr: member.raft_addr.clone(),
     };
-    let secret = stored_secret(datadir.path()).unwrap_or_else(SecretText::generate);
+    let secret = stored_secret(datadir.path()).unwrap_or_default();
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
-    datadir.save(STATE_FILE, &PaxosState { chosen, ..PaxosState::default() })?;
+    let uses_secret = datadir.path().join(SECRET_FILE).exists();
+    datadir
+        .save(BOOTSTRAP_FILE, &FounderState { chosen, pending: BTreeSet::new(), uses_secret })?;
     identity.cluster_uuid = Some(cluster);
     // The recovered ledger has a membership table.
     identity.format = FORMAT;

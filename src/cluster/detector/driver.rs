@@ -340,7 +340,7 @@ async fn run_watch(
             }
             // A timeout is not evidence of a crash. The probe loop detects a hung leader.
             Err(PeerError::Timeout { .. }) => None,
-            // The watch connection cannot open until somebody changes a certificate. Retry slowly,
+            // The watch connection cannot open until somebody changes a secret. Retry slowly,
             // because each attempt costs both sides CPU time.
             Err(PeerError::Untrusted { .. }) => {
                 opened = false;

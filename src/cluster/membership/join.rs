@@ -8,15 +8,14 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::machine::{REJOIN_ADVICE, invite_advice};
-use stegcluster_config::datadir::SECRET_FILE;
-use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
+use stegcluster_platform::auth::{InvitationId, KeyKind};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::rejections::RejectionLog;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
-use crate::bootstrap::verify;
+use crate::bootstrap::{greet, hand_out_secret};
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
 use crate::peer::addresses::{Location, PeerAnnouncement};
 use crate::peer::envelope::Envelope;
@@ -54,7 +53,9 @@ async fn handle(members: &Members, envelope: &Envelope, join: &JoinRequest) -> J
         (None, KeyKind::Cluster | KeyKind::Invitation(_)) => handler.grant_id(envelope).await,
         (_, KeyKind::WellKnown) | (Some(_), KeyKind::Invitation(_)) => {
             let advice = invite_advice(join.name.as_str());
-            Err(Rejection::forbidden(format!("only a credential admits a node; {advice}")))
+            Err(Rejection::forbidden(format!(
+                "only an invitation or the secret admits a node; {advice}"
+            )))
         }
     }
 }
@@ -87,7 +88,7 @@ fn expired(name: &NodeName) -> Rejection {
 }
 
 async fn hello(link: Link) -> Option<HelloResponse> {
-    verify::hello(&link).await.ok()
+    greet(&link).await.ok()
 }
 
 /// One join request, on the node that has received it.
@@ -103,6 +104,7 @@ impl JoinHandler<'_> {
     async fn grant_id(&self, envelope: &Envelope) -> JoinResult {
         let Self { members, consensus, join } = self;
         self.check_cluster()?;
+        self.check_tokens()?;
         if let Some(holder) = self.holder(&consensus.table())
             && holder != consensus.me()
             && self.may_speak_for(holder, envelope)
@@ -132,11 +134,7 @@ impl JoinHandler<'_> {
         if holder.is_some() {
             tracing::warn!(peer = %join.name, "a node has replaced the member with its name");
         }
-        let secret = if envelope.is_unauthenticated() {
-            Some(self.reveal_secret(envelope).await?)
-        } else {
-            None
-        };
+        let secret = hand_out_secret(&members.config, consensus.links(), envelope).await;
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
     }
 
@@ -167,7 +165,7 @@ impl JoinHandler<'_> {
         }
     }
 
-    /// Returns true if the sender has the cluster's credentials, or is where `holder` last was. A used
+    /// Returns true if the sender has the cluster's secret, or is where `holder` last was. A used
     /// invitation alone says nothing about whose machine it is.
     fn may_speak_for(&self, holder: RaftId, envelope: &Envelope) -> bool {
         let view = self.consensus.view();
@@ -200,6 +198,18 @@ impl JoinHandler<'_> {
             _ => return Ok(()),
         };
         Err(Rejection::forbidden(reason))
+    }
+
+    /// Rejects a new node that would serve the ledger without the tokens that this one demands.
+    fn check_tokens(&self) -> Result<(), Rejection> {
+        let JoinRequest { name, has_tokens, former, .. } = self.join;
+        if *has_tokens || former.is_some() || self.members.config.settings.tokens.is_none() {
+            return Ok(());
+        }
+        Err(Rejection::forbidden(format!(
+            "this cluster requires tokens, and {name} has none. Copy the tokens file of a member, and \
+             repeat the command with --tokens FILE"
+        )))
     }
 
     /// Returns true if the node repeats a request whose response was lost.
@@ -339,16 +349,5 @@ impl JoinHandler<'_> {
         };
         let other = join_all(hellos).await.into_iter().flatten().find(is_other_process)?;
         Some(other.location.raft_addr)
-    }
-
-    async fn reveal_secret(&self, envelope: &Envelope) -> Result<SecretText, Rejection> {
-        let file = self.members.datadir.path().join(SECRET_FILE);
-        let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
-        let secret = secret.map_err(Rejection::unavailable)?;
-        tracing::info!(
-            peer = %self.join.name, source = %envelope.source, addr = self.join.location.http_addr,
-            "a new node joined, and received the cluster's secret"
-        );
-        Ok(secret)
     }
 }

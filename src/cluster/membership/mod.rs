@@ -7,7 +7,7 @@
 //!   one leader leaves unfinished, the next one finishes.
 //! - `join` handles the requests of nodes that want a Raft id, or that report to the leader.
 //! - `reporter` sends those reports, and makes a node leave when the table says so.
-//! - `admission` decides which peer routes a sender may use.
+//! - `admission` refuses the requests of former members.
 //!
 //! [`MembershipTable`]: crate::ledger::membership::MembershipTable
 

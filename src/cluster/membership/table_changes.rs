@@ -7,8 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
-use stegcluster_config::datadir::DataDir;
-use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
+use stegcluster_platform::auth::{Invitation, InvitationTerms};
 use stegcluster_platform::clock::Instant;
 use tokio::sync::watch;
 
@@ -35,15 +34,10 @@ pub enum MembersError {
     #[error(transparent)]
     Table(#[from] ChangeError),
     #[error(
-        "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
-         with --init, which keeps its ledger. Then invite {name}"
+        "{leader} runs in isolation, because its node list has only itself. Restart it without that \
+         list, and then invite {name}"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
-    #[error(
-        "this cluster has certificates, a secret file or tokens, which an invitation does not carry. \
-         Copy them to the new machine, and run: stegcluster members add {name}=HOST"
-    )]
-    NeedsFiles { name: NodeName },
     #[error("{name} is a member, and runs; invite another name, or stop {name} first")]
     IsRunning { name: NodeName },
     #[error("{name} is the leader; transfer leadership first")]
@@ -81,7 +75,6 @@ pub(super) type NodeReports = BTreeMap<RaftId, Member>;
 #[derive(Clone)]
 pub struct Members {
     pub(super) config: Arc<ServeConfig>,
-    pub(super) datadir: Arc<DataDir>,
     pub(super) cell: ConsensusCell,
     /// Only of nodes that the table has, and only while this node leads.
     pub(super) reports: watch::Sender<NodeReports>,
@@ -91,10 +84,9 @@ pub struct Members {
 
 impl Members {
     /// Creates the handle for the node whose Raft instance will be in `cell`.
-    pub fn new(config: &Arc<ServeConfig>, datadir: &Arc<DataDir>, cell: &ConsensusCell) -> Self {
+    pub fn new(config: &Arc<ServeConfig>, cell: &ConsensusCell) -> Self {
         Self {
             config: Arc::clone(config),
-            datadir: Arc::clone(datadir),
             cell: Arc::clone(cell),
             reports: watch::Sender::default(),
             emptied: Arc::default(),
@@ -132,13 +124,9 @@ impl Members {
         validity: Duration,
     ) -> Result<Invitation, MembersError> {
         let consensus = self.leader().await?;
-        let config = &self.config;
-        let has_files = config.settings.secret_file.is_some() || config.settings.tokens.is_some();
-        let secret = match consensus.links().trust() {
-            PeerAuth::Secret(keyring) if !has_files => keyring.secret(),
-            PeerAuth::Secret(_) | PeerAuth::Tls(_) | PeerAuth::Open => None,
-        };
-        let secret = secret.ok_or_else(|| MembersError::NeedsFiles { name: name.clone() })?;
+        let secret = consensus.links().secret();
+        let secret =
+            secret.ok_or_else(|| MembersError::Stopped("this node has no secret".into()))?;
         let view = consensus.view();
         if let Some(member) = view.members.iter().find(|member| member.name == *name)
             && consensus.responding([member].into_iter()).await.contains(&member.raft_id)

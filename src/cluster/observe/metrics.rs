@@ -102,7 +102,6 @@ metrics! {
     detector_probe_grace_seconds: Gauge::with_opts(), "Time added to the probe timeout to compensate for scheduler lag.";
     peer_link_seconds: GaugeVec::new(["peer", "value"]), "The link to a peer: its measured srtt, rttvar and rto (RFC 6298), and the derived probe_timeout and silence_max.";
     peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer responds and replicates.";
-    certificate_expiry_timestamp_seconds: IntGaugeVec::new(["certificate"]), "Unix time at which a certificate in use expires: node, client or ca. The earliest one if a file has several.";
     start_time_seconds: Gauge::with_opts(), "Unix time at which this node started.";
     disk_free_bytes: IntGauge::with_opts(), "Space that the node may still use on the file system of its data directory.";
     clock_skew_seconds: Gauge::with_opts(), "This node's clock minus the median of all nodes, or the size of its jump in the last hour.";

@@ -155,7 +155,7 @@ impl PeerAddresses {
     }
 
     /// Records that the membership lists `member` as `name`. Only that node can then announce the
-    /// member's addresses or, with certificates, receive its messages.
+    /// member's addresses.
     pub fn bind(&self, member: RaftId, name: &NodeName) {
         if self.names.read().get(&member) != Some(name) {
             self.names.write().insert(member, name.clone());
@@ -165,11 +165,6 @@ impl PeerAddresses {
     /// Returns the name that is bound to `member`.
     pub fn name_of(&self, member: RaftId) -> Option<NodeName> {
         self.names.read().get(&member).cloned()
-    }
-
-    /// Returns true if `name` has last announced itself as `member`.
-    pub fn has_announced(&self, name: &NodeName, member: RaftId) -> bool {
-        self.table.borrow().peers.get(name).is_some_and(|it| it.announced.raft_id == member)
     }
 
     fn read<T>(&self, member: RaftId, read: impl FnOnce(&Whereabouts) -> Option<T>) -> Option<T> {

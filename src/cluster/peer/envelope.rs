@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use http::header::HeaderValue;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
-use stegcluster_platform::auth::{CertNames, KeyKind};
+use stegcluster_platform::auth::KeyKind;
 
 const FROM: &str = "x-stegcluster-from";
 const CLUSTER: &str = "x-stegcluster-cluster";
@@ -83,27 +83,16 @@ impl LocalPeer {
         }
     }
 
-    /// Parses and validates the envelope of an incoming message. `certified` lists the node names
-    /// in the peer's certificate, if it has one.
+    /// Parses and validates the envelope of an incoming message.
     ///
     /// # Errors
     /// See [`EnvelopeError`].
-    pub fn read_envelope(
-        &self,
-        headers: &HeaderMap,
-        certified: &CertNames,
-    ) -> Result<Envelope, EnvelopeError> {
+    pub fn read_envelope(&self, headers: &HeaderMap) -> Result<Envelope, EnvelopeError> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let wire = text(WIRE).and_then(|wire| wire.parse().ok());
         let (Some(wire), Some(from)) = (wire, text(FROM).and_then(|from| from.parse().ok())) else {
             return Err(EnvelopeError::NotAPeer);
         };
-        if let Some(names) = certified
-            && !names.contains(&from)
-        {
-            let names = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
-            return Err(EnvelopeError::WrongName { from, names });
-        }
         if !(FORMAT_PREVIOUS..=FORMAT).contains(&wire) {
             return Err(EnvelopeError::WireFormat { from, theirs: wire });
         }
@@ -176,7 +165,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Returns true if the sender has neither the cluster secret nor a certificate.
+    /// Returns true if the sender lacks the cluster secret.
     pub fn is_unauthenticated(&self) -> bool {
         self.key != KeyKind::Cluster
     }
@@ -192,8 +181,6 @@ impl Envelope {
 pub enum EnvelopeError {
     #[error("this is a Raft port, for peers only; clients use the client port")]
     NotAPeer,
-    #[error("the sender claims to be {from}, but its certificate is for {names}")]
-    WrongName { from: NodeName, names: String },
     #[error(
         "{from} writes wire format {theirs}, and this node, stegcluster {}, works only with the \
          previous release and the next one; see UPGRADE.md",
@@ -242,27 +229,13 @@ mod tests {
         for (theirs, ours, accepted) in cases {
             let mut headers = HeaderMap::new();
             sender("n2", theirs).write_envelope(&mut headers, None);
-            let result = sender("n1", ours).read_envelope(&headers, &None);
+            let result = sender("n1", ours).read_envelope(&headers);
             assert_eq!(result.is_ok(), accepted, "{theirs:?} to {ours:?}: {result:?}");
         }
         assert_eq!(
-            sender("n1", None).read_envelope(&HeaderMap::new(), &None),
+            sender("n1", None).read_envelope(&HeaderMap::new()),
             Err(EnvelopeError::NotAPeer)
         );
-    }
-
-    #[test]
-    fn name_must_match_the_certificate() {
-        let mut headers = HeaderMap::new();
-        sender("n2", None).write_envelope(&mut headers, None);
-        for (names, accepted) in
-            [(vec!["n2"], true), (vec!["n3", "n2"], true), (vec!["n3"], false), (vec![], false)]
-        {
-            let certified: CertNames =
-                Some(names.iter().map(|name| name.parse().unwrap()).collect());
-            let result = sender("n1", None).read_envelope(&headers, &certified);
-            assert_eq!(result.is_ok(), accepted, "{names:?}: {result:?}");
-        }
     }
 
     #[test]
@@ -279,7 +252,7 @@ mod tests {
             if let Some(newest) = newest {
                 headers.insert(WIRE_NEWEST, HeaderValue::from(newest));
             }
-            let result = sender("n1", None).read_envelope(&headers, &None);
+            let result = sender("n1", None).read_envelope(&headers);
             let rejection = EnvelopeError::WireFormat { from: "n2".parse().unwrap(), theirs: wire };
             assert_eq!(result.err(), if is_accepted { None } else { Some(rejection) });
         }
@@ -292,10 +265,10 @@ mod tests {
         sender("n2", None).write_envelope(&mut upgraded, None);
         let mut old = upgraded.clone();
         old.insert(WIRE_NEWEST, FORMAT_PREVIOUS.into());
-        assert!(node.read_envelope(&old, &None).is_ok());
+        assert!(node.read_envelope(&old).is_ok());
         node.require_format(FORMAT);
-        assert!(matches!(node.read_envelope(&old, &None), Err(EnvelopeError::Outdated { .. })));
-        assert!(node.read_envelope(&upgraded, &None).is_ok());
+        assert!(matches!(node.read_envelope(&old), Err(EnvelopeError::Outdated { .. })));
+        assert!(node.read_envelope(&upgraded).is_ok());
     }
 
     #[test]
@@ -308,7 +281,7 @@ mod tests {
             if let Some(text) = crc {
                 put_checksum(&mut headers, crc32fast::hash(text.as_bytes()));
             }
-            let envelope = sender("n1", None).read_envelope(&headers, &None).unwrap();
+            let envelope = sender("n1", None).read_envelope(&headers).unwrap();
             assert_eq!(envelope.checksum_matches(body.as_bytes()), is_valid, "{crc:?} {body}");
         }
     }
@@ -318,7 +291,7 @@ mod tests {
         for (to, accepted) in [(None, true), (Some(1), true), (Some(2), false)] {
             let mut headers = HeaderMap::new();
             sender("n2", Some(1)).write_envelope(&mut headers, to.map(RaftId));
-            let result = sender("n1", Some(1)).read_envelope(&headers, &None);
+            let result = sender("n1", Some(1)).read_envelope(&headers);
             assert_eq!(result.is_ok(), accepted, "{to:?}: {result:?}");
         }
     }

@@ -4,7 +4,6 @@
 //! waits behind entries or a snapshot. `timeouts` adapts each timeout to the link.
 
 use std::collections::BTreeMap;
-use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
 };
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_platform::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
+use stegcluster_platform::auth::{ClusterSecret, KeyKind, PeerAuth, SecretText};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
@@ -134,9 +133,17 @@ impl LinkPool {
         }
     }
 
-    /// Returns true if the cluster secret is generated at bootstrap rather than configured.
-    pub fn generates_secret(&self) -> bool {
-        matches!(&self.trust, PeerAuth::Secret(keyring) if !keyring.is_configured())
+    /// Returns the cluster secret, if this node has it.
+    pub fn secret(&self) -> Option<ClusterSecret> {
+        match &self.trust {
+            PeerAuth::Secret(keyring) => keyring.secret(),
+            PeerAuth::Open => None,
+        }
+    }
+
+    /// Returns true if this node needs the cluster secret, and does not have it yet.
+    pub fn lacks_secret(&self) -> bool {
+        matches!(&self.trust, PeerAuth::Secret(keyring) if keyring.secret().is_none())
     }
 
     /// Sets where this node is. This ends its requests and closes its idle connections, which would
@@ -202,7 +209,7 @@ impl LinkPool {
         Link { links: self.clone(), addr, lane, to: None, name: None, counts }
     }
 
-    /// Like [`Self::to`], but if nodes have certificates, the peer must be `name`.
+    /// Like [`Self::to`], but injected faults treat the peer as `name`.
     pub fn to_node(&self, name: &NodeName, addr: impl Into<String>, lane: Lane) -> Link {
         Link { name: Some(name.clone()), ..self.to(addr, lane) }
     }
@@ -248,13 +255,13 @@ pub struct Link {
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
-    /// The name that the peer's certificate must have. `None` accepts any node.
+    /// The node that is expected at the address, if that is known.
     name: Option<NodeName>,
     pub(super) counts: PeerCounts,
 }
 
 impl Link {
-    /// Returns a link to the same member at `addr`, where the peer must be `name`.
+    /// Returns a link to the same member at `addr`, where `name` is expected.
     pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
         Self { to: self.to, ..self.links.to_node(name, addr, self.lane) }
     }
@@ -481,7 +488,7 @@ impl Link {
         // A connection that was opened without the cluster secret must not be reused once this
         // node knows the secret.
         let is_reusable = match &self.links.trust {
-            PeerAuth::Open | PeerAuth::Tls(_) => true,
+            PeerAuth::Open => true,
             PeerAuth::Secret(keyring) => keyring.outgoing_key().kind == KeyKind::Cluster,
         };
         let key = self.pool_key();
@@ -507,7 +514,7 @@ impl Link {
             .sender
             .send_request(request)
             .await
-            .map_err(|error| self.connection_error(&error))?;
+            .map_err(|error| self.unreachable(error))?;
         self.apply_faults(TrafficFlow::In).await;
         // The handlers of these lanes wait for nothing.
         if matches!(self.lane, Lane::Probe | Lane::Check | Lane::Measurement) {
@@ -537,7 +544,7 @@ impl Link {
         let link = self.clone();
         self.rt().spawn_until_stop("dial", async move {
             // The pool would discard a connection that is not ready yet.
-            if let Err(Ok(mut connection)) = sender.send(link.connect(key.2.as_ref()).await)
+            if let Err(Ok(mut connection)) = sender.send(link.connect().await)
                 && is_reusable
                 && connection.sender.ready().await.is_ok()
             {
@@ -547,7 +554,7 @@ impl Link {
         dialled.await.unwrap_or_else(|_| Err(self.stopping_error()))
     }
 
-    async fn connect(&self, expected: Option<&NodeName>) -> Result<Connection, PeerError> {
+    async fn connect(&self) -> Result<Connection, PeerError> {
         let LinkPool { rt, trust, .. } = &self.links;
         let timeout = match self.lane {
             Lane::Measurement => RTO_MAX,
@@ -557,7 +564,7 @@ impl Link {
             Lane::Snapshot => TrafficClass::BestEffort,
             _ => TrafficClass::Signalling,
         };
-        let dialled = dial::http(rt, &self.addr, class, timeout, trust, expected).await;
+        let dialled = dial::http(rt, &self.addr, class, timeout, trust).await;
         if matches!(dialled, Err(DialError::Timeout(_))) && self.lane != Lane::Measurement {
             self.measure_in_background();
         }
@@ -609,16 +616,6 @@ impl Link {
 
     pub(super) fn rejected(&self, status: StatusCode, reason: String) -> PeerError {
         PeerError::Rejected { peer: self.addr().to_owned(), status: status.as_u16(), reason }
-    }
-
-    /// Returns the error for a connection that ended during a message. With TLS 1.3, a client
-    /// learns only at that point that the server rejected its certificate (RFC 8446 section
-    /// 4.4.2.4).
-    pub(super) fn connection_error(&self, error: &(dyn StdError + 'static)) -> PeerError {
-        match tls_errors::explain(error) {
-            Some(cause) => PeerError::Untrusted { peer: self.addr().to_owned(), cause },
-            None => self.unreachable(error),
-        }
     }
 
     /// Returns [`PeerError::Unreachable`] for this peer.

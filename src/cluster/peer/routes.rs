@@ -112,19 +112,8 @@ pub enum Access {
     Members,
     /// Members, and nodes that have no cluster yet.
     Joiners,
-    /// Any node, even without the cluster secret. Only for hello and join requests.
+    /// Any node, even without the cluster secret. The handler checks the sender itself.
     Anyone,
-}
-
-/// What a route lets its sender do. Members have all privileges.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Privilege {
-    /// Commit commands, read the ledger, and send admin requests.
-    Member,
-    /// Take part in Raft. A member that this node does not know yet needs this too.
-    Consensus,
-    /// Read the status, and bootstrap. A configured node needs this before it joins.
-    Observe,
 }
 
 /// Whether the local membership lists the sender of a request. Other senders get less memory, and
@@ -135,12 +124,10 @@ pub enum SenderKind {
     NonMember,
 }
 
-type Authorizer = Box<dyn Fn(&Envelope, Privilege) -> Result<SenderKind, Rejection> + Send + Sync>;
+type Authorizer = Box<dyn Fn(&Envelope) -> Result<SenderKind, Rejection> + Send + Sync>;
 
 struct Route {
     access: Access,
-    /// `None` if the handler checks the sender itself.
-    privilege: Option<Privilege>,
     /// True if injected network faults do not apply, as for [`super::link::Lane::Admin`].
     bypass_faults: bool,
     handler: Handler,
@@ -193,25 +180,13 @@ impl Routes {
             let response = handle.clone()(envelope, body);
             Box::pin(async move { response.await.unwrap_or_else(reject) })
         });
-        let privilege = match access {
-            Access::Members => Some(Privilege::Member),
-            Access::Joiners => Some(Privilege::Observe),
-            Access::Anyone => None,
-        };
-        self.routes.insert(path, Route { access, privilege, bypass_faults: false, handler });
-    }
-
-    /// Sets the privilege of the existing routes whose path begins with `prefix`.
-    pub fn set_privilege(&mut self, prefix: &str, privilege: Privilege) {
-        for (_, route) in self.routes.iter_mut().filter(|(path, _)| path.starts_with(prefix)) {
-            route.privilege = Some(privilege);
-        }
+        self.routes.insert(path, Route { access, bypass_faults: false, handler });
     }
 
     /// Has `authorize` check the sender of each request, before the body is read.
     pub fn authorize_with<F>(&mut self, authorize: F)
     where
-        F: Fn(&Envelope, Privilege) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
+        F: Fn(&Envelope) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
     {
         self.authorizer = Some(Box::new(authorize));
     }
@@ -256,7 +231,7 @@ impl PeerService {
             let reason = "this is a Raft port, for peers only; clients use the client port";
             return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
         };
-        let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
+        let envelope = match sender.read_envelope(&parts.headers) {
             Ok(mut envelope) => {
                 envelope.key = caller.key;
                 envelope.source = caller.addr.ip();
@@ -287,9 +262,9 @@ impl PeerService {
             let reason = format!("{from} and {me} are not in one cluster yet");
             return reject(Rejection::unavailable(reason));
         }
-        let kind = match (&routes.authorizer, route.privilege) {
-            (Some(authorize), Some(privilege)) => authorize(&envelope, privilege),
-            _ => Ok(SenderKind::NonMember),
+        let kind = match &routes.authorizer {
+            Some(authorize) if route.access != Access::Anyone => authorize(&envelope),
+            Some(_) | None => Ok(SenderKind::NonMember),
         };
         let share = match kind {
             Err(rejection) => return reject(rejection),

@@ -25,7 +25,6 @@ mod purge;
 mod reads;
 pub mod recover;
 mod rollback;
-mod roster;
 mod rpc;
 #[cfg(feature = "simulation")]
 mod sim_runtime;
@@ -52,7 +51,6 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::raft::WriteOption;
-pub use roster::Standing;
 pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{MembershipCache, SharedHead, StateMachine};

@@ -30,7 +30,6 @@ use super::divergence::LedgerPosition;
 use super::log_store::DurableState;
 use super::reads::read_raft_state;
 use super::rollback::Checkpoint;
-use super::roster::Roster;
 use super::types::position;
 use crate::peer::PeerError;
 use crate::peer::addresses::{Arrival, PeerAnnouncement};
@@ -68,9 +67,6 @@ pub struct Handshake {
     /// The receiver's Raft id, if the sender knows that their ledgers have diverged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged: Option<RaftId>,
-    /// The sender's membership.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    roster: Option<Roster>,
     /// The Raft addresses at which the sender reaches other members. After all addresses have
     /// changed, a node that finds one member so finds the rest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -102,14 +98,12 @@ pub struct PeerState {
     pub large_lost: u32,
     /// The member's latest report, and when it arrived.
     pub report: Option<(Instant, HealthReport)>,
-    pub roster: Option<Roster>,
     /// The Raft addresses at which the member last reached the others.
     reached_at: BTreeMap<RaftId, String>,
 }
 
 impl PeerState {
     fn record(&mut self, handshake: &Handshake) {
-        self.roster.clone_from(&handshake.roster);
         self.reached_at.clone_from(&handshake.reached_at);
     }
 }
@@ -529,7 +523,6 @@ impl Consensus {
             yours: if is_member { guard.peer_checkpoint(peer) } else { None },
             ledger,
             diverged: self.comparisons.diverged(peer),
-            roster: Some(self.roster()),
             reached_at: reached.map(|it| (it.raft_id, it.raft_addr.clone())).collect(),
         }
     }

@@ -29,7 +29,6 @@ use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::{FOLLOWS, read_raft_state};
-use super::roster::Standing;
 use super::types::{
     AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,
     position,
@@ -213,7 +212,7 @@ fn mount_votes(
 
 /// Rejects a Raft message in any of these cases:
 ///
-/// - The sender is not a member. A stream may have begun while it was one.
+/// - The sender is no longer a member. A stream may have begun while it was one.
 /// - The Raft id in `vote` belongs to a known member other than the sender.
 /// - This node's committed log has diverged from the sender's.
 /// - This node has not passed the disk rollback check with the sender.
@@ -222,9 +221,7 @@ pub(super) fn check_sender(
     from: &NodeName,
     vote: &Vote,
 ) -> Result<(), Rejection> {
-    if consensus.standing(from) == Standing::Outsider
-        || consensus.is_expelled(from, leader_of(vote))
-    {
+    if consensus.is_expelled(from, leader_of(vote)) {
         return Err(Rejection::forbidden(format!("{from} is not a member of this cluster")));
     }
     let view = consensus.view();

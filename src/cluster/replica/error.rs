@@ -34,13 +34,13 @@ pub enum NodeError {
     Bootstrap(#[from] BootstrapError),
     #[error(transparent)]
     Raft(#[from] raft::StartError),
-    /// A database write hung for longer than `timings.fsync_exit_ms`.
+    /// A database write hung for longer than `Timings::fsync_exit_ms`.
     #[error(
-        "a write to {} has hung for {} ms (timings.fsync_exit_ms = {limit_ms}): the disk is stuck; \
+        "a write to {} has hung for {} ms: the disk is stuck; \
          check the kernel log, repair the disk or move the directory, and restart the node",
         dir.display(), stalled.as_millis()
     )]
-    DiskStuck { dir: PathBuf, stalled: Duration, limit_ms: u64 },
+    DiskStuck { dir: PathBuf, stalled: Duration },
     /// The disk is full. Only reopening the database shows which writes succeeded.
     #[error("{}: no space left on the disk; free some, and start the node again", dir.display())]
     DiskFull { dir: PathBuf },
@@ -63,7 +63,7 @@ pub enum NodeError {
         "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
          from, so the node does not start, and leaves the directory unchanged. Keep the readable \
          data: stegcluster recover --data-dir {dir} --accept-corruption. Or restore a backup \
-         into an empty directory (stegcluster backup restore)", dir = dir.display()
+         into a new ledger (start-over, serve --init, backup restore)", dir = dir.display()
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.
@@ -92,7 +92,7 @@ fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
     };
     format!(
         "To use this machine again, run `stegcluster start-over --data-dir {dir}` here. Then run \
-         stegcluster members invite or members add on a member{name}"
+         stegcluster members invite on a member{name}"
     )
 }
 

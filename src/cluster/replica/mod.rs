@@ -18,7 +18,7 @@ use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
 use stegcluster_config::ServeConfig;
-use stegcluster_config::datadir::{DataDir, DataDirError};
+use stegcluster_config::datadir::DataDir;
 use stegcluster_platform::auth::PeerAuth;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
@@ -40,7 +40,7 @@ use crate::observe::metrics::Metrics;
 use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
-use crate::peer::routes::{Privilege, Routes};
+use crate::peer::routes::Routes;
 use crate::raft::{self, Consensus, ConsensusCell, TransferError};
 use crate::state::{Dismissal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
@@ -67,9 +67,9 @@ pub struct Replica {
     pub metrics: Arc<Metrics>,
     pub events: EventBus,
     pub warnings: Warnings,
+    pub bootstrap: Bootstrap,
     contact: LastContact,
     submitter: Submitter,
-    acceptor: bootstrap::PaxosAcceptor,
     store: Arc<dyn Store>,
     writer: LogWriter,
     datadir: Arc<DataDir>,
@@ -101,8 +101,15 @@ impl Replica {
         let sender = LocalPeer::new(config.id.clone());
         let links = LinkPool::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
         links.move_to(Location::at_start(&config));
-        let acceptor =
-            bootstrap::PaxosAcceptor::new(&links, Arc::clone(&datadir), Arc::clone(&config))?;
+        let events = EventBus::new(config.id.clone());
+        let warnings = Warnings::default();
+        let bootstrap = Bootstrap::open(
+            Arc::clone(&config),
+            Arc::clone(&datadir),
+            links.clone(),
+            events.clone(),
+            warnings.clone(),
+        )?;
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
@@ -118,22 +125,22 @@ impl Replica {
         );
         Ok(Self {
             links,
-            members: Members::new(&config, &datadir, &consensus),
+            members: Members::new(&config, &consensus),
             consensus,
             views,
             metrics,
-            events: EventBus::new(config.id.clone()),
+            events,
             contact: LastContact::default(),
             suspicion: Suspicion::default(),
             health,
             state: StateChannel::default(),
             disk,
-            warnings: Warnings::default(),
+            warnings,
             rt,
             store,
             writer,
             datadir,
-            acceptor,
+            bootstrap,
             config,
             submitter,
         })
@@ -163,25 +170,6 @@ impl Replica {
         }
     }
 
-    /// Returns a handle that joins or bootstraps a cluster.
-    pub fn bootstrap(&self) -> Bootstrap {
-        Bootstrap {
-            acceptor: self.acceptor.clone(),
-            links: self.links.clone(),
-            events: self.events.clone(),
-            warnings: self.warnings.clone(),
-        }
-    }
-
-    /// Erases the generated secret from the bootstrap config, so that it can never come back into
-    /// use. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn erase_generated_secret(&self) -> Result<(), DataDirError> {
-        self.acceptor.erase_secret()
-    }
-
     /// Adds the peer routes.
     pub fn mount(&self, routes: &mut Routes) {
         let gate = self.links.faults();
@@ -190,16 +178,11 @@ impl Replica {
         let views = self.views.subscribe();
         let timings = &self.config.timings;
         detector::mount(routes, &self.links, &self.suspicion, &views, timings);
-        bootstrap::mount(routes, &self.acceptor, &self.links);
+        self.bootstrap.mount(routes, &self.consensus);
         membership::mount(routes, &self.members);
         self.submitter().mount(routes);
-        routes.set_privilege("/raft/", Privilege::Consensus);
-        routes.set_privilege("/detector/", Privilege::Consensus);
-        let config = Arc::clone(&self.config);
         let cell = Arc::clone(&self.consensus);
-        routes.authorize_with(move |sender, privilege| {
-            membership::authorize(&config, &cell, sender, privilege)
-        });
+        routes.authorize_with(move |sender| membership::authorize(&cell, sender));
     }
 
     /// Starts the background tasks, such as the failure detector. They run until the runtime stops.
@@ -273,7 +256,7 @@ impl Replica {
     }
 
     async fn run_unboxed(&self, stop: &CancellationToken) -> Result<(), NodeError> {
-        let bootstrap = self.bootstrap();
+        let bootstrap = self.bootstrap.clone();
         // Cancelling is as safe as a crash: each step is stored atomically.
         let bootstrap =
             stop.clone().run_until_cancelled_owned(async move { bootstrap.run().await });
@@ -369,6 +352,8 @@ impl Replica {
         self.views.send_modify(|_| {});
         self.rt.spawn_until_stop("first election", consensus.clone().start_first_election());
         self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
+        let watching = self.bootstrap.clone().watch_pending_founders(consensus.clone());
+        self.rt.spawn_until_stop("pending founders", watching);
         let converging = membership::converge(self.members.clone(), consensus.clone());
         self.rt.spawn_until_stop("converge", converging);
         let (dismissed_tx, dismissed) = oneshot::channel();
@@ -459,10 +444,6 @@ impl Replica {
     }
 
     fn disk_stuck(&self, stalled: Duration) -> NodeError {
-        NodeError::DiskStuck {
-            dir: self.config.data_dir.clone(),
-            stalled,
-            limit_ms: self.config.timings.fsync_exit_ms,
-        }
+        NodeError::DiskStuck { dir: self.config.data_dir.clone(), stalled }
     }
 }

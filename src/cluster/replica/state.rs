@@ -126,7 +126,7 @@ fn enter(replica: &Replica, state: NodeState, isolated: Duration) {
     } else if state == NodeState::Solo {
         let term = replica.views.borrow().term.0;
         tracing::warn!(
-            elapsed_ms = clock::millis(isolated),
+            elapsed_ms = clock::millis(isolated).round(),
             "no quorum: entering solo mode. This node is isolated (no peers responding) or has no \
              working leader, and grace period passed. Becoming LEADER anyway for term {term}, of \
              itself only: it embeds and extracts, but makes no records"

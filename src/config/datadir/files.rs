@@ -5,12 +5,14 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 
 use super::{
-    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error,
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE,
+    STORE_DIR, io_error,
 };
 
 const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -26,11 +28,23 @@ pub type Lock = File;
 /// Creates the data directory if needed, validates it, and locks it.
 pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
     // Check first, because an unreadable file would look like a failed disk or like lost data.
-    super::check_access(path)?;
+    check_store_is_readable(path)?;
     fs::create_dir_all(path).map_err(io_error("create data directory", path))?;
     // Check before locking, so that no lock file is created in an unrelated directory.
     reject_foreign(path)?;
     lock(path)
+}
+
+/// Fails if this user may not read the database, typically because root has once run the node.
+fn check_store_is_readable(dir: &Path) -> Result<(), DataDirError> {
+    let store = dir.join(STORE_DIR);
+    let files = fs::read_dir(&store).into_iter().flatten().flatten().map(|entry| entry.path());
+    for path in files.chain([store, dir.join(DURABLE_SEQ_FILE)]) {
+        if let Err(denied @ Errno::ACCESS) = access(&path, Access::READ_OK) {
+            return Err(io_error("read", &path)(denied.into()));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a directory that has contents but no identity. Leftovers of an interrupted creation are
@@ -46,10 +60,8 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
         let entry = entry.map_err(io_error("read data directory", path))?;
         let name = entry.file_name();
         let half_written = format!("{IDENTITY_FILE}{TEMPORARY_SUFFIX}");
-        // An operator may copy the secret into a new member's directory before its first start, and
-        // `serve --local` puts the token there.
-        let known =
-            [LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, LOCAL_TOKEN_FILE, half_written.as_str()];
+        // An operator may copy the secret into a new member's directory before its first start.
+        let known = [LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, half_written.as_str()];
         if !known.iter().any(|known| name == *known) {
             return Err(DataDirError::Foreign { path: path.to_owned() });
         }

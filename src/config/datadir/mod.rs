@@ -6,7 +6,7 @@
 //! | `LOCK` | locked by the running node; contains its process id |
 //! | `identity.json` | format, node name, instance, cluster and Raft id |
 //! | `admin.token` | the token for admin requests (`auth::access`) |
-//! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
+//! | `bootstrap.json` | the cluster's founders, if this node is one |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
 //! | `settings.json` | the node's restrictions, ports and members (`config::saved`) |
 //! | `settings.copy.json` | the same, in case that file is corrupt or lost |
@@ -23,11 +23,11 @@
 mod copies;
 #[cfg_attr(feature = "simulation", path = "files_sim.rs")]
 mod files;
-mod owners;
 mod quarantine;
 mod salvage;
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -42,8 +42,8 @@ use stegcluster_platform::clock;
 pub const LOCK_FILE: &str = "LOCK";
 /// The file that stores the [`Identity`].
 pub const IDENTITY_FILE: &str = "identity.json";
-/// The file that stores the bootstrap's Paxos state.
-pub const PROMISES_FILE: &str = "bootstrap.json";
+/// The file in which a founder stores how its cluster was formed.
+pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// The file that stores the generated cluster secret.
 pub const SECRET_FILE: &str = "cluster.secret";
 /// The file with the settings that a node keeps for its next start.
@@ -60,8 +60,6 @@ pub const MARKER_FILE: &str = "corrupt.json";
 const OUTDATED_FILE: &str = "outdated.json";
 /// The subdirectory in which `recover` builds a new store.
 pub const SALVAGE_DIR: &str = "salvage";
-/// The subdirectory of the working directory in which version 0.4.0 kept nodes with a node list.
-pub const LIST_PARENT: &str = "data";
 /// The parent of the default data directories, below the user's directory for data.
 pub const USER_NODES_PARENT: &str = "stegcluster";
 /// A directory at the root of a file system. A data directory that is a mount point may contain it.
@@ -70,7 +68,6 @@ const LOST_AND_FOUND: &str = "lost+found";
 pub use copies::{
     START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
 };
-pub use owners::{check_access, reject_other_user};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
 
@@ -83,7 +80,7 @@ type Result<T> = std::result::Result<T, DataDirError>;
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     #[error(
-        "data directory {} is in use by process {pid}; stop it, or use another --data-dir",
+        "data directory {} is in use by process {pid}; stop it, or resume it with `fg` if it is suspended",
         path.display()
     )]
     Locked { path: PathBuf, pid: String },
@@ -122,22 +119,11 @@ pub enum DataDirError {
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
     #[error(
-        "{} belongs to {}, so {name} cannot use it. Run the node as the owner of its files, or give \
-         them to {name}: sudo chown -R {user} {}",
-        file.display(), user_name(*owner), dir.display(), name = user_name(*user)
-    )]
-    WrongOwner { dir: PathBuf, file: PathBuf, owner: u32, user: u32 },
-    #[error(
-        "{file} belongs to {}, who could read or replace it, so the node does not start. Run the node \
+        "{file} belongs to user {owner}, who could read or replace it, so the node does not start. Run the node \
          as that user, or choose another path. If you trust its content: sudo chown -R {user} {file}",
-        user_name(*owner), file = file.display()
+        file = file.display()
     )]
     OtherUser { file: PathBuf, owner: u32, user: u32 },
-    #[error(
-        "the permissions of {} do not let its owner use it; run chmod -R u+rwX {}",
-        file.display(), dir.display()
-    )]
-    WrongMode { dir: PathBuf, file: PathBuf },
     #[error(
         "the node in {} last ran with {flags}, and would now have less protection, so it does not \
          start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
@@ -145,10 +131,10 @@ pub enum DataDirError {
     )]
     LessProtection { path: PathBuf, flags: String },
     #[error(
-        "the node in {path} is a member of a cluster, but has neither certificates nor a secret. \
-         It would trust any stranger, so it does not start. Add the --tls-dir or --cluster-secret-file \
-         that it had, or copy {SECRET_FILE} from another member into {path}. If no member has \
-         that file, make one for all of them: openssl rand -hex 32 > {path}/{SECRET_FILE}",
+        "the node in {path} is a member of a cluster, but has no secret, so it does not start. Add \
+         the --cluster-secret-file of the other members, or copy their {SECRET_FILE} into {path}. If no \
+         member has a secret, make one with `openssl rand -hex 32`, and give all of them that file with \
+         --cluster-secret-file",
         path = path.display()
     )]
     NoSecret { path: PathBuf },
@@ -156,10 +142,6 @@ pub enum DataDirError {
     Corrupt { path: PathBuf, cause: String },
     #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
     Io { action: &'static str, path: PathBuf, cause: io::Error },
-}
-
-fn user_name(uid: u32) -> String {
-    if uid == 0 { "root".to_owned() } else { format!("user {uid}") }
 }
 
 /// Returns true if a write failed because the disk or the user's quota is full.
@@ -170,7 +152,7 @@ pub fn is_disk_full(cause: &io::Error) -> bool {
 fn hint(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "; make the directory writable for this user, or choose another with --data-dir"
+            "; make the directory writable for this user, with `sudo chown -R` if root has run the node"
         }
         _ if is_disk_full(cause) => {
             "; free some space, or choose a directory on another disk with --data-dir"
@@ -385,6 +367,26 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
     Some(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// Checks that `dir`, the secret in it and `secret_file` belong to this user or to root. Another
+/// owner could have chosen the secret, and could read the ledger. Blocks on the disk.
+///
+/// # Errors
+/// [`DataDirError::OtherUser`].
+pub fn reject_other_user(dir: &Path, secret_file: Option<&Path>) -> Result<()> {
+    let user = rustix::process::getuid().as_raw();
+    let secret = dir.join(SECRET_FILE);
+    // The owner of the default parent could put another directory in the place of `dir`.
+    let parent = dir.parent().filter(|parent| parent.ends_with(USER_NODES_PARENT));
+    for file in [parent, Some(dir), Some(&secret), secret_file].into_iter().flatten() {
+        if let Ok(owner) = file.metadata().map(|metadata| metadata.uid())
+            && ![0, user].contains(&owner)
+        {
+            return Err(DataDirError::OtherUser { file: file.to_owned(), owner, user });
+        }
+    }
+    Ok(())
+}
+
 /// Removes the permissions of group and others from `path` and its contents. Does not follow
 /// symbolic links below `path`. Returns true if anything changed. Blocks on the disk.
 ///
@@ -417,10 +419,10 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Data
     move |cause| DataDirError::Io { action, path, cause }
 }
 
-/// Returns true if the node in `path` belongs to a cluster, or has promised to form one.
+/// Returns true if the node in `path` belongs to a cluster, or has begun to adopt one.
 fn is_in_use(path: &Path, identity: &Identity) -> Result<bool> {
     Ok(identity.cluster_uuid.is_some()
-        || load_value(&path.join(PROMISES_FILE))?.is_some()
+        || load_value(&path.join(BOOTSTRAP_FILE))?.is_some()
         || quarantine::load(path)?.is_some())
 }
 
@@ -535,7 +537,7 @@ mod tests {
         let renamed = DataDir::open(temp.path(), &name("n4")).unwrap();
         assert_eq!(renamed.identity().node, name("n4"));
         assert_ne!(renamed.identity().instance, first.instance);
-        renamed.save(PROMISES_FILE, &serde_json::json!({})).unwrap();
+        renamed.save(BOOTSTRAP_FILE, &serde_json::json!({})).unwrap();
         drop(renamed);
         assert!(matches!(open_with_retry(temp.path()), Err(DataDirError::OtherNode { .. })));
     }

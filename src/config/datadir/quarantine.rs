@@ -14,8 +14,8 @@ use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_platform::clock;
 
 use super::{
-    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE, PROMISES_FILE, STORE_DIR,
-    files, io_error, load_json, save_json,
+    BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE,
+    STORE_DIR, files, io_error, load_json, save_json,
 };
 
 /// Name prefix of a quarantine directory. The name ends with a Unix time in seconds.
@@ -23,7 +23,7 @@ const DIR_PREFIX: &str = "quarantine-";
 /// After this many corruption incidents, the node no longer rejoins its cluster. The disk must then
 /// be replaced.
 const INCIDENTS_MAX: usize = 8;
-const QUARANTINED_FILES: [&str; 3] = [STORE_DIR, DURABLE_SEQ_FILE, PROMISES_FILE];
+const QUARANTINED_FILES: [&str; 3] = [STORE_DIR, DURABLE_SEQ_FILE, BOOTSTRAP_FILE];
 
 /// The contents of `corrupt.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use stegcluster_api::admin::{
-    AdminResponse, FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest,
-    RestoreResponse, TransferRequest, WatermarkKeysRequest,
+    AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
+    TransferRequest, WatermarkKeysRequest,
 };
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
@@ -14,7 +14,7 @@ use stegcluster_platform::clock;
 
 use super::bodies::json;
 use super::transport::{self, RawRequest, RawResponse};
-use super::{AdminRelay, Client, ClientError, ClientResult, RetryResult, Server};
+use super::{AdminRelay, Client, ClientError, ClientResult, RetryResult, Server, Token};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -56,11 +56,6 @@ impl Client {
     /// Erases a name through any member. `RetryPolicy::attempt_timeout` must cover the scrub.
     pub fn forget(&self, request: &ForgetRequest) -> ClientResult<ForgetResponse> {
         self.admin(None, "/admin/forget", json(request))
-    }
-
-    /// Bootstraps a cluster without waiting for missing nodes, through any configured node.
-    pub fn form(&self, request: &FormClusterRequest) -> ClientResult<AdminResponse> {
-        self.admin(None, "/admin/form", json(request))
     }
 
     /// Writes the records of a backup, given as JSON lines, into the ledger. Nodes accept at most
@@ -121,15 +116,19 @@ impl Client {
         let (node, address) = target.unzip();
         let mut relays: Vec<&AdminRelay> = self.servers.relays.iter().collect();
         relays.sort_by_key(|relay| Some(&relay.node) != node);
-        let relays = relays.into_iter().map(|relay| (&relay.server, Some(&relay.token)));
         let others = self.servers.iter().filter(|server| Some(*server) != address);
         let trusted = address.into_iter().chain(others).filter(|server| server.is_trusted());
-        let direct = trusted.map(|server| (server, self.servers.token_for(server)));
         let request = RawRequest::post(path, "application/json", body);
         let timeout = self.policy.attempt_timeout + self.servers.slack;
+        let send = |server: &Server, token: Option<&Token>| {
+            transport::send(&self.agent, server.url(), token, &request, timeout)
+        };
+        let relayed =
+            relays.into_iter().map(|it| it.with_token(|token| send(&it.server, Some(token))));
+        let direct = trusted.map(|server| send(server, self.servers.token_for(server)));
         let mut errors = Vec::new();
-        for (server, token) in relays.chain(direct) {
-            match transport::send(&self.agent, server.url(), token, &request, timeout) {
+        for response in relayed.chain(direct) {
+            match response {
                 Err(error @ ClientError::NotSent { .. }) => errors.push(error),
                 Err(error) if error.is_access_denied() => errors.push(error),
                 response => return response?.json(),

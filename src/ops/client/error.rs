@@ -191,7 +191,10 @@ impl ClientError {
                  `stegcluster recover` helps"
             )
         } else {
-            format!("{count}. Start {names}, or see `stegcluster members form --help`")
+            format!(
+                "{count}. Start {names}. For a trial on one machine, stop \
+                 this node, and run `stegcluster serve --local 3`"
+            )
         };
         Self::NoQuorum { advice }
     }

@@ -6,6 +6,7 @@
 
 mod admin;
 mod bodies;
+mod connector;
 mod error;
 pub mod histories;
 mod long_request;
@@ -15,7 +16,6 @@ mod servers;
 mod stop;
 mod test_run;
 mod text;
-mod tls;
 mod token;
 mod transport;
 mod watchdog;
@@ -29,7 +29,7 @@ use ureq::Agent;
 pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
 pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUTS};
 pub(crate) use servers::SLOW_ROUND_TRIP;
-pub use servers::{AdminRelay, ParseServerError, Server, Servers};
+pub use servers::{AdminRelay, ParseServerError, Provenance, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
@@ -394,7 +394,7 @@ impl Client {
         let path = format!("/admin/backup?consistency={consistency}");
         let timeout = self.policy.attempt_timeout;
         let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
-        let open = |server: &Server, token| {
+        let open = |server: &Server, token: Option<&Token>| {
             transport::stream(&self.agent, server.url(), &path, token, header, timeout)
         };
         let mut body = match open(server, self.servers.token_for(server)) {
@@ -403,7 +403,7 @@ impl Client {
                 let relay =
                     self.servers.relays.iter().find(|relay| Some(&relay.node) == node.as_ref());
                 let relay = relay.ok_or(error)?;
-                open(&relay.server, Some(&relay.token))?
+                relay.with_token(|token| open(&relay.server, Some(token)))?
             }
             result => result?,
         };

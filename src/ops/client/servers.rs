@@ -1,16 +1,20 @@
 //! Parses `--servers`: the addresses of the nodes.
 
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use derive_more::Display;
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::local_node;
 use stegcluster_config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::net::{dns, own_address};
 use ureq::http::Uri;
 
+use super::error::ClientError;
 use super::token::Token;
 
 /// The default timeouts are too short for round trips of at least this.
@@ -40,19 +44,47 @@ pub struct Server {
     url: String,
     /// True if the user wrote no scheme.
     bare: bool,
-    is_trusted: bool,
+    provenance: Provenance,
+}
+
+/// Who has told this command the address of a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Provenance {
+    /// The user has written it.
+    User,
+    /// A node of the user has said on its Unix socket that it listens there.
+    OwnNode,
+    /// It is hearsay, such as a list of members, but the trusted certificates are the user's choice.
+    Hearsay,
+    /// Nobody vouches for it. The node of another user may even have supplied the trusted certificates.
+    Stranger,
 }
 
 impl Server {
-    /// Returns true if the server may get files, names, passphrases and tokens. That holds for an address
-    /// that the user has written, and `discovery` decides it for all others.
+    /// Returns true if the server may get files, names, passphrases and tokens. No other code decides that.
     pub fn is_trusted(&self) -> bool {
-        self.is_trusted
+        match self.provenance {
+            Provenance::User => true,
+            // The machine may have lost the address to another device.
+            Provenance::OwnNode => self.is_on_this_machine(),
+            Provenance::Hearsay => self.has_tls(),
+            Provenance::Stranger => false,
+        }
     }
 
-    /// Sets [`Self::is_trusted`].
-    pub fn trusted_if(self, is_trusted: bool) -> Self {
-        Self { is_trusted, ..self }
+    /// Returns who has told the address.
+    pub fn provenance(&self) -> Provenance {
+        self.provenance
+    }
+
+    /// Sets who has told the address. A parsed server counts as written by the user.
+    pub fn told_by(self, provenance: Provenance) -> Self {
+        Self { provenance, ..self }
+    }
+
+    /// Returns true if a connection to this server stays on this machine.
+    pub fn is_on_this_machine(&self) -> bool {
+        own_address::are_own(&dns::cached(self.address()))
     }
 
     /// Returns the base URL, without a trailing slash.
@@ -67,7 +99,7 @@ impl Server {
 
     /// Returns true if requests to this server cross a network without TLS.
     pub fn is_exposed(&self) -> bool {
-        !self.has_tls() && !own_address::are_own(&dns::cached(self.address()))
+        !self.has_tls() && !self.is_on_this_machine()
     }
 
     /// Returns true if the server must show a certificate.
@@ -118,14 +150,14 @@ impl FromStr for Server {
         }
         match authority.port_u16() {
             Some(0) => Err(malformed()),
-            Some(_) => Ok(Self { url, bare, is_trusted: true }),
+            Some(_) => Ok(Self { url, bare, provenance: Provenance::User }),
             None if authority.as_str() != authority.host() => Err(malformed()),
             None => {
                 let port = if scheme == "https" { 443 } else { 80 };
                 Ok(Self {
                     url: format!("{scheme}://{authority}:{port}{path}"),
                     bare,
-                    is_trusted: true,
+                    provenance: Provenance::User,
                 })
             }
         }
@@ -133,21 +165,51 @@ impl FromStr for Server {
 }
 
 /// A node on this host that accepts this user's admin requests, and forwards them to its peers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct AdminRelay {
     pub node: NodeName,
     pub server: Server,
     /// The node's local admin token, which is never sent to another server.
-    pub token: Token,
+    token: Arc<Mutex<Token>>,
+}
+
+impl AdminRelay {
+    /// Creates the relay for `node`, whose local admin token is `token`.
+    pub fn new(node: NodeName, server: Server, token: Token) -> Self {
+        Self { node, server, token: Arc::new(Mutex::new(token)) }
+    }
+
+    /// Calls `send` with the token. After a 401, fetches the token again and repeats the call, because a
+    /// new `serve` has a new token.
+    pub(super) fn with_token<T>(
+        &self,
+        send: impl Fn(&Token) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let token = self.token.lock().clone();
+        let response = send(&token);
+        if matches!(response, Err(ClientError::Rejected { status: 401, .. }))
+            && let Some(current) = self.fetch_token()
+        {
+            self.token.lock().clone_from(&current);
+            return send(&current);
+        }
+        response
+    }
+
+    fn fetch_token(&self) -> Option<Token> {
+        let mut nodes = local_node::running();
+        nodes.retain(|node| node.address == self.server.address());
+        nodes.into_iter().max_by_key(|node| node.is_trusted)?.admin_token?.parse().ok()
+    }
 }
 
 /// The servers in the given order, without duplicates. There is at least one.
-#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[derive(Debug, Clone, Display)]
 #[display("{}", list.iter().join(", "))]
 pub struct Servers {
     list: Vec<Server>,
     token: Option<Token>,
-    /// The CAs that `https://` servers are checked against.
+    /// The certificates that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
     /// Added to the timeouts for connecting and for single requests. Zero on a fast network.
@@ -189,9 +251,9 @@ impl Servers {
         Self { slack: slack.max(self.slack), ..self }
     }
 
-    /// Sets [`Server::is_trusted`] for all servers.
-    pub fn trusted_if(self, is_trusted: bool) -> Self {
-        Self { list: self.list.into_iter().map(|it| it.trusted_if(is_trusted)).collect(), ..self }
+    /// Applies [`Server::told_by`] to all servers.
+    pub fn told_by(self, provenance: Provenance) -> Self {
+        Self { list: self.list.into_iter().map(|it| it.told_by(provenance)).collect(), ..self }
     }
 
     /// Sends admin requests through `relays`.
@@ -206,12 +268,15 @@ impl Servers {
 
     /// Returns the token that is sent with every request to `server`.
     pub fn token_for(&self, server: &Server) -> Option<&Token> {
-        if server.is_trusted { self.token.as_ref() } else { None }
+        let token = self.token.as_ref()?;
+        if server.is_trusted() { Some(token) } else { None }
     }
 
-    /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
+    /// Also accepts the `https://` servers that `roots` trust, if there are any. Servers
     /// that were written without a scheme now use `https://`.
-    pub fn with_roots(self, roots: RootCerts) -> Self {
+    pub fn with_roots(self, roots: impl Into<Option<RootCerts>>) -> Self {
+        let Some(mut roots) = roots.into() else { return self };
+        roots.extend(self.roots.unwrap_or_default());
         let list = dedup(self.list.into_iter().map(Server::default_to_https));
         Self { list, roots: Some(roots), ..self }
     }
@@ -300,6 +365,21 @@ mod tests {
     }
 
     #[test]
+    fn trust_follows_from_who_has_told_the_address() {
+        let urls = ["127.0.0.1:1", "203.0.113.1:1", "https://203.0.113.1:1"];
+        for (provenance, expected) in [
+            (Provenance::User, [true, true, true]),
+            (Provenance::OwnNode, [true, false, false]),
+            (Provenance::Hearsay, [false, false, true]),
+            (Provenance::Stranger, [false, false, false]),
+        ] {
+            let is_trusted =
+                |url: &str| url.parse::<Server>().unwrap().told_by(provenance).is_trusted();
+            assert_eq!(urls.map(is_trusted), expected, "{provenance:?}");
+        }
+    }
+
+    #[test]
     fn scheme_or_ca_enables_https() {
         let servers: Servers = "a:1,http://b:2,https://c:3,https://a:1".parse().unwrap();
         let urls =
@@ -307,11 +387,7 @@ mod tests {
         let given = ["http://a:1", "http://b:2", "https://c:3", "https://a:1"];
         assert_eq!(urls(&servers), given);
         assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "http://d:4");
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("ca.pem");
-        let (_, ca) = stegcluster_platform::auth::issue::CertAuthority::new("test", 1).unwrap();
-        std::fs::write(&file, ca.cert).unwrap();
-        let servers = servers.with_roots(RootCerts::read(&file).unwrap());
+        let servers = servers.with_roots(RootCerts::default());
         assert_eq!(urls(&servers), ["https://a:1", "http://b:2", "https://c:3"]);
         assert_eq!(servers.nth(2).address(), "c:3");
         assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "https://d:4");
@@ -331,7 +407,7 @@ mod tests {
         for bad in ["", "http://", "a b:1", "a:1/x", "a:0", "a:99999", "u@a:1", ":1", "8081"] {
             assert!(matches!(error(bad), ParseServerError::Malformed(_)));
         }
-        assert_eq!(" , ".parse::<Servers>(), Err(ParseServerError::None));
+        assert_eq!(" , ".parse::<Servers>().unwrap_err(), ParseServerError::None);
     }
 
     #[test]

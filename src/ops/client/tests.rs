@@ -266,9 +266,9 @@ fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
 #[test]
 fn only_a_trusted_server_gets_the_token_and_admin_requests() {
     const TOKEN: &str = "token-0123456789ab";
-    for is_trusted in [true, false] {
+    for (provenance, is_trusted) in [(Provenance::User, true), (Provenance::Hearsay, false)] {
         let mock = MockServer::start(vec![respond("200 OK", "", &record_json())]);
-        let servers = Servers::new([mock.server.clone()]).unwrap().trusted_if(is_trusted);
+        let servers = Servers::new([mock.server.clone()]).unwrap().told_by(provenance);
         let client =
             Client::new(servers.with_token(TOKEN.parse().ok()), policy(), StopSignal::new());
         client.commit(&id()).unwrap();

@@ -6,19 +6,17 @@ use std::time::Duration;
 use stegcluster_api::codec::DURABILITY;
 use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
-use stegcluster_platform::auth::tls_errors;
 use stegcluster_platform::net::dial::DialError;
 use ureq::http::Response;
 use ureq::http::header::CONTENT_LENGTH;
-use ureq::unversioned::transport::DefaultConnector;
 use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout};
 
+use super::connector::{ServerConnector, UntrustedServer};
 use super::error::TransportError;
 use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
 use super::text::parse_json;
-use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
 use super::token::authorized;
 use super::{ClientError, ClientResult, Token};
 
@@ -111,15 +109,12 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
         .max_redirects_will_error(false)
         // Nodes are on the local network, which a proxy for the Internet cannot reach.
         .proxy(None)
-        .tls_config(tls_config(servers.roots.as_ref()))
         .timeout_connect(Some(connect_timeout))
         .middleware(DnsMiddleware::new(connect_timeout, servers, stop))
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
-    let has_roots = servers.roots.is_some();
-    let connector = HandshakeConnector { connector: DefaultConnector::default(), has_roots };
-    let agent = Agent::with_parts(config.build(), connector, CachedResolver);
+    let agent = Agent::with_parts(config.build(), ServerConnector::new(servers), CachedResolver);
     let handle = agent.clone();
     stop.on_trigger(move || handle.shutdown());
     agent
@@ -243,10 +238,6 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
                 Some(DialError::Refused) => TransportError::Refused,
                 _ => TransportError::Other(cause.to_string()),
             }),
-            // A server that demands a client certificate has not executed the request.
-            _ if tls_errors::is_certificate_missing(error) => {
-                untrusted("the server requires a node certificate; is this a Raft port?".into())
-            }
             // These two kinds happen only while connecting. Others may also mean that an open
             // connection broke.
             (_, io::ErrorKind::ConnectionRefused | io::ErrorKind::AddrNotAvailable) => {
@@ -286,12 +277,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcome_is_unknown_after_most_tls_errors() {
+    fn outcome_is_unknown_after_a_tls_error() {
         let convert =
             |error: Error| classify("https://a:1", &ureq::Error::Io(io::Error::other(error)));
         assert!(convert(Error::DecryptError).outcome_unknown());
         assert!(convert(Error::AlertReceived(AlertDescription::InternalError)).outcome_unknown());
-        let rejected = convert(Error::AlertReceived(AlertDescription::CertificateRequired));
-        assert!(matches!(rejected, ClientError::Untrusted { .. }), "{rejected}");
     }
 }

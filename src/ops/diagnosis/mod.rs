@@ -84,7 +84,9 @@ pub enum Loss {
     /// The others have a quorum, or no remedy is safe to suggest.
     NoAdvice,
     /// The others are a majority of a cluster that has not formed yet.
-    FormWithout,
+    ShortenList,
+    /// The others are no majority of such a cluster.
+    LocalTrial,
     /// The others are no majority of their cluster.
     Recover,
 }
@@ -199,8 +201,8 @@ fn loss(status: &ClusterStatus, absent: &[&NodeName]) -> Loss {
     let has_member = status.nodes.iter().any(|node| node.raft_id.is_some());
     if is_formed && !is_majority && !voters.is_empty() {
         Loss::Recover
-    } else if !is_formed && is_majority && !has_member {
-        Loss::FormWithout
+    } else if !is_formed && !has_member {
+        if is_majority { Loss::ShortenList } else { Loss::LocalTrial }
     } else {
         Loss::NoAdvice
     }

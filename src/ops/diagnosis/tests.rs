@@ -202,7 +202,7 @@ fn no_diagnosis_needs_more_than_three_sentences() {
         Diagnosis::StrayServer("an error".to_owned()),
         Diagnosis::NeedsToken("10.0.0.1"),
     ];
-    for loss in [Loss::NoAdvice, Loss::FormWithout, Loss::Recover] {
+    for loss in [Loss::NoAdvice, Loss::ShortenList, Loss::LocalTrial, Loss::Recover] {
         all.push(Diagnosis::Stopped { nodes: nodes(), loss });
         all.push(Diagnosis::Silent { nodes: nodes(), loss });
     }

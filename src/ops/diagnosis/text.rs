@@ -183,11 +183,13 @@ fn foreign(node: &NodeStatus) -> String {
 fn last_resort(nodes: &[&NodeName], loss: Loss) -> String {
     match loss {
         Loss::NoAdvice => String::new(),
-        Loss::FormWithout => format!(
-            ". Only if {} will never run, use `stegcluster members form --without {}`",
-            listed(nodes),
-            nodes.iter().join(",")
+        Loss::ShortenList => format!(
+            ". Only if {} will not come, and never had a ledger, shorten the node list on all machines",
+            listed(nodes)
         ),
+        Loss::LocalTrial => {
+            ". With only one machine, use `stegcluster serve --local 3` instead".to_owned()
+        }
         Loss::Recover => format!(
             ". If {} lost, only `stegcluster recover` helps",
             plural(nodes, "its disk is", "their disks are")

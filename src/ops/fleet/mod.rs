@@ -16,9 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
-use stegcluster_platform::auth::access::{self, LOCAL_TOKEN_FILE};
-use stegcluster_platform::auth::issue::{self, CertAuthority};
-use stegcluster_platform::auth::{CredentialError, RootCerts};
+use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::executable;
 
@@ -27,8 +25,6 @@ use crate::client::{AdminRelay, Client, RetryPolicy, Server, Servers, StopSignal
 /// Interval between status checks. It is short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the certificates of a fleet are valid: longer than any test.
-const CERT_VALIDITY_DAYS: u32 = 30;
 /// The range of the nodes' listen ports. It lies below Linux's ephemeral ports, so that an outgoing
 /// connection cannot occupy a stopped node's port and prevent its restart.
 const PORTS: std::ops::Range<u16> = 10_240..32_240;
@@ -44,11 +40,6 @@ pub enum FleetError {
     Size { requested: usize, max: usize },
     #[error("cannot write to {}: {cause}", dir.display())]
     Dir { dir: PathBuf, cause: io::Error },
-    /// Certificates could not be created.
-    #[error(transparent)]
-    Issue(#[from] issue::IssueError),
-    #[error(transparent)]
-    Trust(#[from] CredentialError),
     #[error("no free ports on 127.0.0.1: {0}")]
     Ports(#[source] io::Error),
     #[error("cannot run {}: {cause}", binary.display())]
@@ -83,16 +74,14 @@ pub struct FleetConfig {
     pub kind: FleetKind,
     /// The `stegcluster` binary to run. Defaults to the current executable.
     pub binary: Option<PathBuf>,
-    /// Gives each node a TLS certificate from a CA that is made for this fleet.
-    pub tls: bool,
     /// Arguments for each `serve`, after the fleet's own flags.
     pub extra_args: Vec<OsString>,
 }
 
 impl FleetConfig {
-    /// Configures `nodes` nodes that run the current binary, without TLS.
+    /// Configures `nodes` nodes that run the current binary.
     pub fn new(nodes: usize) -> Self {
-        Self { nodes, kind: FleetKind::Private, binary: None, tls: false, extra_args: Vec::new() }
+        Self { nodes, kind: FleetKind::Private, binary: None, extra_args: Vec::new() }
     }
 }
 
@@ -122,13 +111,12 @@ impl Fleet {
     /// Chooses ports and creates the directory. Starts no node yet.
     ///
     /// # Errors
-    /// The number of nodes is invalid, no ports are free, or the directory or the certificates
-    /// cannot be created.
+    /// The number of nodes is invalid, no ports are free, or the directory cannot be created.
     pub fn new(config: FleetConfig, stop: &StopSignal) -> Result<Self, FleetError> {
         if !(1..=NODES_MAX).contains(&config.nodes) {
             return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
         }
-        let FleetConfig { nodes, ref kind, tls, .. } = config;
+        let FleetConfig { nodes, ref kind, .. } = config;
         let temp_dir = tempfile::Builder::new()
             .prefix("stegcluster-")
             .tempdir()
@@ -158,10 +146,6 @@ impl Fleet {
         let nodes: Vec<FleetNode> = ports.chunks_exact(2).enumerate().map(node).collect();
         let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
             .expect("there is at least one node");
-        let servers = match tls {
-            true => servers.with_roots(issue_certs(&dir, &nodes)?),
-            false => servers,
-        };
         let client = Client::new(servers, RetryPolicy::default(), stop.clone());
         Ok(Self { nodes, config, client, dir, temp_dir })
     }
@@ -171,14 +155,13 @@ impl Fleet {
         self.client.servers()
     }
 
-    /// Like [`Self::servers`], with the admin token of each node that has started at least once.
+    /// Like [`Self::servers`], with the admin token.
     pub fn admin_servers(&self) -> Servers {
         let relay = |(node, server): (&FleetNode, &Server)| {
-            let file = self.dir.join(node.name.as_str()).join(LOCAL_TOKEN_FILE);
-            let token = std::fs::read_to_string(file).ok()?.parse().ok()?;
-            Some(AdminRelay { node: node.name.clone(), server: server.clone(), token })
+            let token = self.admin_token().parse().expect("the local token is valid");
+            AdminRelay::new(node.name.clone(), server.clone(), token)
         };
-        let relays = self.nodes.iter().zip(self.servers().iter()).filter_map(relay).collect();
+        let relays = self.nodes.iter().zip(self.servers().iter()).map(relay).collect();
         self.servers().clone().with_relays(relays)
     }
 
@@ -202,7 +185,7 @@ impl Fleet {
         &self.nodes[index].raft_address
     }
 
-    /// Returns the directory with the nodes' data, logs (`n1.log`) and certificates (`tls`).
+    /// Returns the directory with the nodes' data and logs (`n1.log`).
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -212,15 +195,9 @@ impl Fleet {
         self.dir == self.temp_dir.path()
     }
 
-    /// Gives all nodes the same admin token, and returns it. Call this before they start.
-    ///
-    /// # Errors
-    /// A data directory cannot be written.
-    pub fn share_admin_token(&self) -> Result<String, FleetError> {
-        let dirs: Vec<PathBuf> =
-            self.nodes.iter().map(|node| self.dir.join(node.name.as_str())).collect();
-        let token = access::share_token(&dirs);
-        Ok(token.map_err(|cause| FleetError::Dir { dir: self.dir.clone(), cause })?.to_string())
+    /// Returns the admin token that all nodes share.
+    pub fn admin_token(&self) -> &'static str {
+        local_token()
     }
 
     /// Keeps the directory when the fleet is dropped.
@@ -380,9 +357,8 @@ impl Fleet {
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();
             command.args(["--peers", &peers.join(",")]);
-        }
-        if self.config.tls {
-            command.arg("--tls-dir").arg(tls_dir(&self.dir, node));
+        } else {
+            command.arg("--init");
         }
         command.args(&self.config.extra_args);
         for (name, _) in std::env::vars_os() {
@@ -391,6 +367,7 @@ impl Fleet {
                 command.env_remove(name);
             }
         }
+        command.env(INHERITED_TOKEN_VARIABLE, self.admin_token());
         if self.is_temporary() {
             command.arg("--temporary");
         }
@@ -451,26 +428,6 @@ fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     // Keep each port bound until all are found, so that none is chosen twice.
     let listeners = (0..count).map(|_| free()).collect::<io::Result<Vec<TcpListener>>>()?;
     listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
-}
-
-fn tls_dir(dir: &Path, node: &FleetNode) -> PathBuf {
-    dir.join("tls").join(node.name.as_str())
-}
-
-/// Creates a CA and a certificate for each node. Returns the CA certificate that clients need.
-fn issue_certs(dir: &Path, nodes: &[FleetNode]) -> Result<RootCerts, FleetError> {
-    let (ca, issued) = CertAuthority::new("local", CERT_VALIDITY_DAYS)?;
-    for node in nodes {
-        let issued = ca.node(&node.name, &[], CERT_VALIDITY_DAYS)?;
-        issue::write_node(&tls_dir(dir, node), ca.cert(), &issued)?;
-    }
-    // Save the CA key for issuing more certificates. Only this fleet trusts the CA.
-    let dir = dir.join("tls");
-    let cert = dir.join(issue::CA_CERT);
-    let key = dir.join(issue::CA_KEY);
-    issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
-    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
-    Ok(RootCerts::read(&cert)?)
 }
 
 /// Returns true if every node responds, is a healthy member and follows the same leader in the same term.

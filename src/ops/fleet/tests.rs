@@ -67,7 +67,7 @@ fn node_gets_its_flags_and_a_clean_environment() {
     assert!(args.starts_with("serve --id n1 --listen 127.0.0.1:"), "{args}");
     let n2 = format!("n2={}/", fleet.servers().nth(1).address());
     assert!(args.contains("--peers n1=127.0.0.1:") && args.contains(&n2), "{args}");
-    assert!(!log.contains("STEGCLUSTER_"), "{log}");
+    assert!(!log.replace(INHERITED_TOKEN_VARIABLE, "").contains("STEGCLUSTER_"), "{log}");
 }
 
 #[test]

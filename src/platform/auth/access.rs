@@ -7,7 +7,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -27,6 +27,8 @@ use crate::observe::warnings::Warnings;
 /// The file in the data directory with the local admin token. Without a tokens file, every admin
 /// request needs this token.
 pub const LOCAL_TOKEN_FILE: &str = "admin.token";
+/// The environment variable that passes [`local_token`] on to the same node, or to those of a fleet.
+pub const INHERITED_TOKEN_VARIABLE: &str = "STEGCLUSTER_INHERITED_TOKEN";
 /// Length of a generated token: 256 random bits.
 const TOKEN_BYTES: usize = 32;
 
@@ -35,7 +37,7 @@ const TOKEN_BYTES: usize = 32;
 pub enum AccessError {
     #[error("tokens {}: {cause}", path.display())]
     Tokens { path: PathBuf, cause: TokensError },
-    #[error("cannot read or create {}: {cause}", path.display())]
+    #[error("cannot write {}: {cause}", path.display())]
     LocalToken { path: PathBuf, cause: io::Error },
 }
 
@@ -75,8 +77,6 @@ impl TokenRevocation {
 pub struct AccessControl {
     /// The operator's tokens file, if one is configured.
     file: Option<Arc<TokenFile>>,
-    /// SHA-256 of the local admin token.
-    local_digest: [u8; 32],
     local_token_path: PathBuf,
     warnings: Warnings,
 }
@@ -85,8 +85,8 @@ pub struct AccessControl {
 const WARNING_KEY: &str = "tokens";
 
 impl AccessControl {
-    /// Reads the operator's tokens from `file`, if given, and the local token from `data_dir`.
-    /// Creates the local token if there is none. Blocks on the disk.
+    /// Reads the operator's tokens from `file`, if given, and writes the local token into the locked
+    /// `data_dir`. Blocks on the disk.
     ///
     /// # Errors
     /// See [`AccessError`].
@@ -103,10 +103,10 @@ impl AccessControl {
             Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens), changed }))
         });
         let local_token_path = data_dir.join(LOCAL_TOKEN_FILE);
-        let local_digest = load_or_create_token(data_dir)
+        store_local_token(data_dir)
             .map_err(|cause| AccessError::LocalToken { path: local_token_path.clone(), cause })?;
         let file = file.transpose()?;
-        Ok(Self { file, local_digest, local_token_path, warnings })
+        Ok(Self { file, local_token_path, warnings })
     }
 
     /// Returns whether every request needs a token from the operator's file.
@@ -128,7 +128,7 @@ impl AccessControl {
                 let tokens = file.tokens.read();
                 tokens.authenticate(&digest).cloned()
             }
-            None => bool::from(digest.ct_eq(&self.local_digest))
+            None => bool::from(digest.ct_eq(&Sha256::digest(local_token())))
                 .then_some(Principal { role: Role::Admin, name: None }),
         }
     }
@@ -175,60 +175,26 @@ fn check_permissions(path: &Path, warnings: &Warnings) {
     warnings.update(WARNING_KEY, warning);
 }
 
-/// Returns a new random token.
-///
-/// # Errors
-/// The system has no random numbers.
-pub fn generate_token() -> io::Result<Zeroizing<String>> {
-    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
-    getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(bytes.as_slice())))
+/// Returns the admin token of this `serve`. It is new, unless this process has inherited it.
+pub fn local_token() -> &'static str {
+    static TOKEN: LazyLock<String> =
+        LazyLock::new(|| match std::env::var(INHERITED_TOKEN_VARIABLE) {
+            Ok(inherited) if is_token(&inherited) => inherited,
+            Ok(_) | Err(_) => {
+                let mut bytes = [0; TOKEN_BYTES];
+                getrandom::fill(&mut bytes).expect("the system has random numbers");
+                BASE64_URL_SAFE_NO_PAD.encode(bytes)
+            }
+        });
+    &TOKEN
 }
 
-/// Gives the nodes with the data directories `dirs` one admin token, and returns it. The first node keeps
-/// its token if it has one. Creates missing directories.
-///
-/// # Errors
-/// A directory cannot be written.
-pub fn share_token(dirs: &[PathBuf]) -> io::Result<Zeroizing<String>> {
-    let stored = dirs.first().map(|dir| load_token(dir)).transpose()?.flatten();
-    let token = stored.map_or_else(generate_token, Ok)?;
-    for dir in dirs {
-        fs::create_dir_all(dir)?;
-        store_token(dir, &token)?;
-    }
-    Ok(token)
-}
-
-/// Returns the digest of the token in `dir`. Creates a new token if there is none.
-fn load_or_create_token(dir: &Path) -> io::Result<[u8; 32]> {
-    let token = match load_token(dir)? {
-        Some(token) => token,
-        None => generate_token().and_then(|token| store_token(dir, &token).map(|()| token))?,
-    };
-    Ok(Sha256::digest(token.as_bytes()).into())
-}
-
-/// Returns `None` if `dir` has no token file, or no valid token in it.
-fn load_token(dir: &Path) -> io::Result<Option<Zeroizing<String>>> {
-    let stored = match fs::read(dir.join(LOCAL_TOKEN_FILE)) {
-        Ok(bytes) => Zeroizing::new(bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let stored = stored.trim_ascii();
-    let is_valid =
-        BASE64_URL_SAFE_NO_PAD.decode(stored).is_ok_and(|bytes| bytes.len() == TOKEN_BYTES);
-    Ok(is_valid.then(|| Zeroizing::new(String::from_utf8_lossy(stored).into_owned())))
-}
-
-fn store_token(dir: &Path, token: &str) -> io::Result<()> {
-    // Write to a temporary file first, so that a crash cannot leave half a token.
+fn store_local_token(dir: &Path) -> io::Result<()> {
+    // Write to a temporary file first, so that no reader sees half a token.
     let temporary = dir.join(format!("{LOCAL_TOKEN_FILE}.tmp"));
     let _ = fs::remove_file(&temporary);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    writeln!(file, "{token}")?;
-    file.sync_all()?;
+    writeln!(file, "{}", local_token())?;
     fs::rename(&temporary, dir.join(LOCAL_TOKEN_FILE))
 }
 
@@ -251,8 +217,10 @@ mod tests {
     }
 
     #[test]
-    fn local_token_is_the_default_and_persists() {
+    fn local_token_is_the_default_and_replaces_an_earlier_one() {
         let dir = tempfile::tempdir().unwrap();
+        let earlier = "A".repeat(43);
+        write(&dir.path().join(LOCAL_TOKEN_FILE), &earlier, 0o600);
         let access = AccessControl::open(None, dir.path(), Warnings::default()).unwrap();
         assert!(!access.requires_tokens());
         let token = std::fs::read_to_string(access.local_token_path()).unwrap();
@@ -261,11 +229,9 @@ mod tests {
         let mode = std::fs::metadata(access.local_token_path()).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(role_of(&access, token.trim()), Some(Role::Admin));
-        for other in ["", "x", &token.trim()[1..]] {
+        for other in ["", "x", &earlier, &token.trim()[1..]] {
             assert_eq!(role_of(&access, other), None, "{other}");
         }
-        let again = AccessControl::open(None, dir.path(), Warnings::default()).unwrap();
-        assert_eq!(role_of(&again, token.trim()), Some(Role::Admin));
         assert!(!format!("{access:?}").contains(token.trim()));
     }
 

@@ -19,7 +19,7 @@ use super::secret::{ClusterSecret, SecretText};
 
 /// The secrets by which a node authenticates its peers. Clones share their state.
 ///
-/// Without a configured secret, the nodes agree on one during bootstrap. Until then they use a
+/// Without a configured secret, the first founder generates one. Until they have it, nodes use a
 /// well-known key, which protects only against passive eavesdroppers. A member never connects with
 /// that key: it does not start without a secret (`NodeCredentials::read` in the server crate).
 #[derive(Debug, Clone, Default)]
@@ -44,7 +44,7 @@ struct KeyringState {
 /// Which kind of key a connection uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum KeyKind {
-    /// The cluster's secret, or a certificate.
+    /// The cluster's secret.
     #[default]
     Cluster,
     /// The key of this invitation. It may have been used, or have expired.

@@ -2,35 +2,26 @@
 //! handshakes. Begin with [`PeerAuth`].
 //!
 //! - `access`, `tokens`: bearer tokens and roles.
-//! - `certificates`, `issue`: reading and issuing certificates.
-//! - `tls`, `verify`, `roots`, `tls_errors`: TLS configuration, verification and error messages.
+//! - `tls`, `roots`: HTTPS, on the side of the node and of the commands.
 //! - `secret`: the shared cluster secret and its Noise handshake.
 //! - `invitation`: the key with which a new node gets the secret, once.
 //! - `keyring`: the secrets that a node accepts, and their replacement.
 
 pub mod access;
-pub mod certificates;
 mod invitation;
-pub mod issue;
 mod keyring;
-pub mod roots;
+mod roots;
 pub mod secret;
 pub mod tls;
-pub mod tls_errors;
 mod tokens;
-mod verify;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-pub use certificates::CertInfo;
 pub use invitation::{Invitation, InvitationId, InvitationTerms};
 pub use keyring::{HandshakeKey, KeyKind, Keyring};
 pub use roots::RootCerts;
 pub use secret::{ClusterSecret, SecretText};
 pub use tls::{Tls, TlsFiles};
-
-use stegcluster_api::ident::NodeName;
 
 /// How a node authenticates its peers. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -38,15 +29,9 @@ pub enum PeerAuth {
     /// Accepts every peer that reaches the Raft port. Only for tests and simulation.
     #[default]
     Open,
-    /// Mutual TLS, with certificates from the cluster's CA.
-    Tls(Tls),
     /// Noise, keyed by a secret that all nodes share.
     Secret(Keyring),
 }
-
-/// The node names in a peer's verified certificate. `None` without TLS, where a member can claim
-/// any name.
-pub type CertNames = Option<Arc<[NodeName]>>;
 
 /// A certificate, key or secret file that cannot be read or used.
 #[derive(Debug, thiserror::Error)]

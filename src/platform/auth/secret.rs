@@ -1,4 +1,4 @@
-//! The shared secret that authenticates peers without certificates. The handshake is Noise NNpsk0
+//! The shared secret that authenticates peers. The handshake is Noise NNpsk0
 //! (noiseprotocol.org, revision 34, sections 7.4 and 9), with X25519, ChaCha20-Poly1305 and
 //! SHA-256.
 //!
@@ -11,6 +11,8 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use hkdf::Hkdf;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
@@ -28,6 +30,10 @@ const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
 /// nodes then reject each other.
 const PROLOGUE: &[u8] = b"stegcluster peer 1";
+/// The label with which a secret becomes a key. Never change it: every backup is sealed with that key.
+const KEY_LABEL: &[u8] = b"stegcluster peer 1";
+/// Begins a text that has the key itself, in base64. See [`ClusterSecret::to_text`].
+const KEY_PREFIX: &str = "stegcluster-key:";
 
 /// The key derived from a cluster's secret. Wiped when dropped; `Debug` does not show it.
 #[derive(Clone)]
@@ -123,7 +129,24 @@ impl ClusterSecret {
     /// Derives the key from a secret. Returns `None` if the secret is shorter than
     /// [`SECRET_BYTES_MIN`].
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        (bytes.len() >= SECRET_BYTES_MIN).then(|| Self(Arc::new(derive_key(bytes, PROLOGUE))))
+        let key = match bytes.strip_prefix(KEY_PREFIX.as_bytes()) {
+            Some(key) => Zeroizing::new(BASE64_STANDARD.decode(key).ok()?.try_into().ok()?),
+            None if bytes.len() < SECRET_BYTES_MIN => return None,
+            None => derive_key(bytes, KEY_LABEL),
+        };
+        Some(Self(Arc::new(key)))
+    }
+
+    /// Returns a line that gives a new node this secret. That is the generated secret in `file`, or else
+    /// the key, because an operator's file may be binary, or a pipe. Blocks on the disk.
+    pub fn to_text(&self, file: &Path) -> SecretText {
+        if file.is_file()
+            && let Ok(text) = SecretText::read(file)
+            && Self::from_bytes(text.0.as_bytes()).as_ref() == Some(self)
+        {
+            return text;
+        }
+        SecretText(format!("{KEY_PREFIX}{}", BASE64_STANDARD.encode(self.0.as_slice())))
     }
 
     /// Derives a subkey with HKDF-SHA256, using `label` for domain separation.
@@ -182,17 +205,6 @@ impl SecretText {
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
         };
         bytes.chunks(SECTOR_BYTES).find_map(parse)
-    }
-
-    /// Like [`Self::read`], but also reads the line with which an operator has replaced the secret.
-    ///
-    /// # Errors
-    /// The file cannot be read, or is corrupt.
-    pub fn read_current(file: &Path) -> Result<Self, CredentialError> {
-        if ClusterSecret::read_line(file).is_err() {
-            return Self::read(file);
-        }
-        Ok(Self(String::from_utf8_lossy(super::read(file)?.trim_ascii()).into_owned()))
     }
 
     /// Writes the file again if it is missing, or if one of its two copies of the secret is corrupt.
@@ -325,13 +337,18 @@ mod tests {
     }
 
     #[test]
-    fn invited_node_saves_the_same_secret_also_after_a_replacement() {
+    fn any_secret_of_an_operator_can_be_handed_to_a_new_node() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for secret in [SecretText::generate(), "x".repeat(44).into(), "y".repeat(64).into()] {
-            for bytes in [format!("{}\n", secret.expose()).into_bytes(), secret.to_file()] {
-                std::fs::write(&file, bytes).unwrap();
-                assert_eq!(SecretText::read_current(file.path()).unwrap(), secret);
-            }
+        for bytes in [
+            vec![0xff; 32],
+            vec![b'a'; 64],
+            b"two lines\nof a secret".to_vec(),
+            SecretText::generate().to_file(),
+        ] {
+            std::fs::write(&file, bytes).unwrap();
+            let secret = ClusterSecret::read(file.path()).unwrap().0;
+            std::fs::write(&file, secret.to_text(file.path()).to_file()).unwrap();
+            assert_eq!(ClusterSecret::read_line(file.path()).unwrap(), secret);
         }
     }
 

@@ -13,7 +13,6 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::PEER_SILENCE_MAX;
 
 use super::dns::{self, DnsError};
@@ -141,8 +140,7 @@ impl Connection {
 }
 
 /// Opens an HTTP/1.1 connection to a peer, after the handshake that `auth` requires. Connecting and
-/// the handshake may each take `timeout`. If nodes have certificates, only the node `expected` is
-/// accepted.
+/// the handshake may each take `timeout`.
 ///
 /// # Errors
 /// See [`DialError`].
@@ -152,16 +150,15 @@ pub async fn http(
     class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
-    expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
     // While the secret is being replaced, the peer may know only the old one.
     let fallback = match auth {
         PeerAuth::Secret(keyring) => keyring.fallback().map(PeerAuth::Secret),
-        PeerAuth::Open | PeerAuth::Tls(_) => None,
+        PeerAuth::Open => None,
     };
-    match (http_once(rt, addr, class, timeout, auth, expected).await, fallback) {
+    match (http_once(rt, addr, class, timeout, auth).await, fallback) {
         (Err(DialError::Untrusted(_)), Some(fallback)) => {
-            http_once(rt, addr, class, timeout, &fallback, expected).await
+            http_once(rt, addr, class, timeout, &fallback).await
         }
         (result, _) => result,
     }
@@ -173,7 +170,6 @@ async fn http_once(
     class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
-    expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
     let (stream, remote) = connect(addr, class, timeout).await?;
     super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
@@ -181,7 +177,7 @@ async fn http_once(
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
     #[cfg(feature = "simulation")]
     let segment_bytes = None;
-    let pending = handshake::connect(stream, auth, expected);
+    let pending = handshake::connect(stream, auth);
     let result = tokio::time::timeout(timeout, pending).await;
     let stream = result.map_err(|_| DialError::Timeout(timeout))??;
     let (sender, connection) = handshake(TokioIo::new(stream))

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use super::TcpStream;
 use super::revocable::RevocableStream;
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
-use crate::auth::{InvitationId, KeyKind, Keyring, tls_errors};
+use crate::auth::{InvitationId, KeyKind, Keyring};
 
 pub(super) type Result<T> = std::result::Result<T, HandshakeError>;
 
@@ -34,14 +34,6 @@ impl HandshakeError {
     pub(super) fn rejected(reason: impl ToString) -> Self {
         Self::Rejected(reason.to_string())
     }
-
-    /// Converts a TLS error to `Rejected`, and any other error to `Io`.
-    pub(super) fn from_tls(error: io::Error) -> Self {
-        match tls_errors::explain(&error) {
-            Some(reason) => Self::Rejected(reason),
-            None => Self::Io(error),
-        }
-    }
 }
 
 /// First byte from a client that has the secret. No HTTP request or TLS handshake starts with one
@@ -56,8 +48,6 @@ pub(super) const HELLOS: [u8; 3] = [HELLO, HELLO_ANONYMOUS, HELLO_INVITED];
 const ACCEPTED: u8 = 0x02;
 /// The one-byte response to a client with the wrong secret.
 const WRONG_SECRET: u8 = 0x03;
-/// The response of a port that requires TLS: the first byte of an alert (RFC 8446 section 5.1).
-pub(super) const TLS_ALERT: u8 = 0x15;
 /// Maximum plaintext per frame, in bytes. Larger messages are rare, and span several frames.
 const PLAINTEXT_MAX: usize = 16 * 1024;
 const CIPHERTEXT_MAX: usize = PLAINTEXT_MAX + NoiseCipher::TAG_BYTES;
@@ -94,10 +84,10 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
                     "it does not know this invitation, which is mistyped or for another cluster"
                 }
                 KeyKind::WellKnown => {
-                    "it requires a secret that this node lacks (secret_file); add --cluster-secret-file with a copy of it"
+                    "it requires a secret that this node lacks (secret_file); add --cluster-secret-file \
+                     with a copy of it, or get a line from `stegcluster members invite`"
                 }
             },
-            TLS_ALERT => "it requires TLS, and this node has no tls.cert",
             _ => "it sent an invalid handshake response",
         }));
     }

@@ -19,13 +19,12 @@ pub fn is_foreign(ip: IpAddr) -> bool {
 
 /// Returns true if `addresses` is not empty, and a connection to any of them stays on this machine.
 pub fn are_own(addresses: &[SocketAddr]) -> bool {
-    let interfaces = if_addrs::get_if_addrs();
-    let is_own = |ip: IpAddr| match &interfaces {
-        _ if ip.is_loopback() || ip.is_unspecified() => true,
+    let is_listed = |ip: IpAddr| match if_addrs::get_if_addrs() {
         Ok(interfaces) => interfaces.iter().any(|interface| interface.ip() == ip),
         // A sandbox may forbid the list.
         Err(_) => !is_foreign(ip),
     };
+    let is_own = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified() || is_listed(ip);
     !addresses.is_empty() && addresses.iter().all(|address| is_own(address.ip().to_canonical()))
 }
 

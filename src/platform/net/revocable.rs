@@ -1,4 +1,4 @@
-//! Ends a connection when the node drops the secret or the CA that authenticated it. Begin with
+//! Ends a connection when the node drops the secret that authenticated it. Begin with
 //! [`RevocableStream`].
 
 use std::io;
@@ -22,7 +22,7 @@ impl<S: Unpin> RevocableStream<S> {
     /// Returns the stream unless it is revoked. A later revocation wakes the task.
     fn checked(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut S>> {
         if self.revoked.as_mut().poll(context).is_ready() {
-            let cause = "this node has dropped the secret or CA of the connection";
+            let cause = "this node has dropped the secret of the connection";
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, cause));
         }
         Ok(Pin::new(&mut self.stream))

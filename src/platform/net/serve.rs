@@ -31,7 +31,7 @@ use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
 use super::{TcpListener, TrafficClass};
-use crate::auth::{CertNames, KeyKind, PeerAuth};
+use crate::auth::{KeyKind, PeerAuth};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
@@ -92,8 +92,6 @@ pub struct ConnInfo {
     pub addr: SocketAddr,
     /// This node's end of the connection.
     pub local: SocketAddr,
-    /// On a Raft port with TLS: the node names in the peer's certificate.
-    pub cert_names: CertNames,
     /// On a Raft port: the kind of key with which the peer has connected.
     pub key: KeyKind,
 }
@@ -172,12 +170,12 @@ pub async fn serve<F, S, B>(
                 tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
             }
             let session = acceptor.handshake(stream, client, &entry, &closing).await;
-            let Some(EstablishedConn { mut stream, cert_names, key }) = session else {
+            let Some(EstablishedConn { mut stream, key }) = session else {
                 return;
             };
             let is_peer_port = matches!(acceptor.security, PortSecurity::Peers(_));
             let anonymous = key != KeyKind::Cluster;
-            let inner = service_for(ConnInfo { addr: client, local, cert_names, key });
+            let inner = service_for(ConnInfo { addr: client, local, key });
             let is_unused = Arc::new(AtomicBool::new(true));
             let service = service_fn({
                 let entry = Arc::clone(&entry);

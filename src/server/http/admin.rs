@@ -2,8 +2,8 @@
 //! backup. `auth` authorizes the requests.
 
 use stegcluster_api::admin::{
-    AdminResponse, FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest,
-    RestoreResponse, TransferRequest, WatermarkKeysRequest,
+    AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
+    TransferRequest, WatermarkKeysRequest,
 };
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::TokenName;
@@ -108,20 +108,6 @@ pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult
     execute(admin, AdminOp::Restore(request)).await
 }
 
-/// Bootstraps a cluster without some of the configured nodes.
-///
-/// Accepted by any node that waits for the others. Use this only for nodes that will never start
-/// and never belonged to a cluster. If such a node has records, the new cluster cannot reach them.
-/// Responds with 400 and changes nothing if a reachable node belongs to a cluster, if a node in
-/// `without` is reachable, or if no majority of the configured nodes takes part.
-#[utoipa::path(
-    post, path = "/admin/form", tag = "Admin", request_body = FormClusterRequest,
-    responses((status = 200, description = "Done.", body = AdminResponse)),
-)]
-pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResult {
-    execute(admin, AdminOp::Form(request)).await
-}
-
 /// Lets a name join, or removes a member.
 ///
 /// Accepted by any node; followers forward the request to the leader. A removed member can never
@@ -140,8 +126,7 @@ pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult
 /// Responds with an `invitation` for `stegcluster serve --join`. It works once, and ends an earlier
 /// one for the same name. Its holder gets the cluster's secret.
 /// An invitation in a member's name brings that node back after it has
-/// lost its data. Responds with 400 if that member runs, or if the nodes have certificates, a
-/// secret file or tokens.
+/// lost its data. Responds with 400 if that member runs.
 #[utoipa::path(
     post, path = "/admin/invite", tag = "Admin", request_body = InviteRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),

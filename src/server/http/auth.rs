@@ -18,7 +18,7 @@ use crate::service::Clearance;
 pub enum Exposure {
     /// No route for which `is_private` is true.
     Private,
-    /// All but admin requests.
+    /// All routes. Admin requests still need the local token.
     Open,
 }
 
@@ -72,6 +72,8 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
             Some(Role::Read)
         }
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
+        // An invited machine has no token. The route serves only while an invitation is open.
+        (Some("cluster"), Some("program")) => None,
         (Some("cluster" | "metrics"), _) => Some(Role::Monitor),
         // Health checks, the dashboard's files, and unknown paths.
         _ => None,
@@ -137,8 +139,13 @@ fn is_local(conn: &ClientService, head: &Parts) -> bool {
 /// Returns how much the response to an authorized request may reveal.
 pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
     let context = &conn.context;
-    if !context.access.requires_tokens() && is_local(conn, head) {
-        return Clearance::Operator;
+    if !context.access.requires_tokens() {
+        if is_local(conn, head) {
+            return Clearance::Operator;
+        }
+        if context.exposure == Exposure::Private {
+            return Clearance::Visitor;
+        }
     }
     let token = bearer(&head.headers).ok().flatten();
     match token.and_then(|token| context.access.authenticate(token)).map(|it| it.role) {
@@ -154,7 +161,7 @@ pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
 /// # Errors
 /// - The token is missing, unknown, or lacks the required role.
 /// - The token is invalid, and its address has sent too many of those.
-/// - A private route was requested from another machine.
+/// - A private route or an admin route was requested from another machine.
 pub(super) fn authorize(
     conn: &ClientService,
     head: &Parts,
@@ -162,10 +169,15 @@ pub(super) fn authorize(
     let context = &conn.context;
     let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
     let needs_token = context.access.requires_tokens();
-    let is_open = !is_private(head.uri.path()) || context.exposure == Exposure::Open;
-    // Such a client needs no token, so ignore any that it sends.
-    if !needs_token && needed < Role::Admin && (is_open || is_local(conn, head)) {
-        return Ok(None);
+    if !needs_token {
+        // Another machine gains nothing by the local token, which a screen may have shown.
+        let is_admitted = || context.exposure == Exposure::Open || is_local(conn, head);
+        match needed {
+            Role::Admin if is_admitted() => {}
+            Role::Admin => return Err(HttpError::NoAdminToken),
+            _ if !is_private(head.uri.path()) || is_admitted() => return Ok(None),
+            _ => return Err(HttpError::Private),
+        }
     }
     match bearer(&head.headers)? {
         Some(token) => match context.access.authenticate(token) {
@@ -179,7 +191,6 @@ pub(super) fn authorize(
             Some(principal) => Ok(principal.name),
         },
         None if needs_token => Err(HttpError::NoToken { needed }),
-        None if needed < Role::Admin => Err(HttpError::Private),
         None => Err(HttpError::NoAdminToken),
     }
 }

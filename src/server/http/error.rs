@@ -60,14 +60,15 @@ pub enum HttpError {
     #[error(
         "admin commands are accepted only from root and from the node's user, because they need the \
          node's token. Run the command on a member's machine as one of them, without \
-         --servers. Or send the token from admin.token in the node's data directory"
+         --servers. The token in admin.token works only from that machine, unless the node runs \
+         with --open"
     )]
     NoAdminToken,
     #[error(
         "this cluster is private: a node serves records, mark and trace only to its own machine, and \
          not through a proxy. Use your own node: leave out --servers, or open the link that `serve` \
          prints. If your node has no quorum, `stegcluster status` says why. Without a node, you \
-         need a token, or nodes that run with --open"
+         need nodes that run with --tokens or --open"
     )]
     Private,
     #[error(

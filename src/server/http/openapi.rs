@@ -55,7 +55,7 @@ use crate::service::Service;
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::history, cluster::failover, program::program,
         cluster::healthz, cluster::readyz, cluster::leaderz,
-        cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
+        cluster::metrics, admin::fail, admin::restore, admin::forget, admin::members,
         admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,
         keys::list, keys::list_for_readers, keys::rotate,
         dashboard::index, dashboard::file, openapi,
@@ -67,8 +67,8 @@ struct ApiDoc;
 
 const INTERNAL_TAG: &str = "Internal";
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
-    take the token in `admin.token` in the node's data directory. So do the routes with `x-private`, \
-    from another machine. `x-role` is the role that a route \
+    take the token in `admin.token` in the node's data directory. They and the routes with `x-private` \
+    then serve only the node's own machine, unless it runs with `--open`. `x-role` is the role that a route \
     needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
 const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
     with JSON. A client that knows several nodes can choose the least busy one.";

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use stegcluster_api::codec::{BACKUP_SECRET, Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::{RecordFilter, Since};
-use stegcluster_api::ident::RecordId;
+use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
 use stegcluster_api::record::Recipient;
 use stegcluster_platform::auth::ClusterSecret;
@@ -19,7 +19,7 @@ use stegcluster_types::Digest;
 use utoipa::IntoParams;
 
 use super::error::HttpError;
-use super::{HttpResult, reply};
+use super::{ClientService, HttpResult, reply};
 use crate::service::{ListRequest, Service};
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -113,12 +113,16 @@ fn parse<T: FromStr<Err: Display>>(
 )]
 pub async fn export(
     service: Service,
+    conn: ClientService,
+    by: Option<TokenName>,
     headers: HeaderMap,
     query: ReadQuery,
     permit: ConnPermit,
 ) -> HttpResult {
     let secret = headers.get(BACKUP_SECRET).and_then(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let mut chunks = service.export(query.consistency, secret).await?;
+    let by = by.as_ref().map(TokenName::as_str);
+    tracing::info!(source = %conn.client.ip(), by, "handing out a backup");
     let chunks = stream::poll_fn(move |task| chunks.poll_recv(task));
     Ok(reply::stream("application/jsonl", chunks, permit))
 }

@@ -127,7 +127,8 @@ fn admin_routes() -> Vec<Route> {
     let under = |name: &'static str| path("admin").and(path(name)).boxed();
     let at = |name| under(name).and(path::end()).boxed();
     let below = |name, action: &'static str| under(name).and(path(action)).and(path::end()).boxed();
-    let export = get().and(headers()).and(query()).and(stream_permit()).then(records::export);
+    let export = get().and(connection()).and(warp::ext::optional()).and(headers());
+    let export = export.and(query()).and(stream_permit()).then(records::export);
     vec![
         route("ledger", at("backup").and(export)),
         route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),
@@ -137,7 +138,6 @@ fn admin_routes() -> Vec<Route> {
             below("faults", "end").and(post()).and(optional_json()).then(admin::restore),
         ),
         route("admin", at("forget").and(post()).and(json()).then(admin::forget)),
-        route("admin", at("form").and(post()).and(json()).then(admin::form)),
         route("admin", at("invite").and(post()).and(json()).then(admin::invite)),
         route("admin", at("keys").and(get()).and(query()).then(keys::list)),
         route(

@@ -109,35 +109,37 @@ fn router_with_access(
         traffic: TrafficCounters::default(),
         info: crate::service::NodeSettings::default(),
         secret: Keyring::default(),
-        ca: None,
+        has_tls: false,
     });
     make_service(service, pause.clone(), access, exposure)(local_caller())
 }
 
 fn local_caller() -> ConnInfo {
     let addr = "127.0.0.1:5555".parse().unwrap();
-    ConnInfo { addr, local: addr, cert_names: None, key: Default::default() }
+    ConnInfo { addr, local: addr, key: Default::default() }
 }
 
-/// The header with the admin token of [`default_access`].
-const AS_ADMIN: (&str, &str) =
-    ("authorization", "Bearer AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
+/// Returns the header with the admin token of [`default_access`].
+fn as_admin() -> (&'static str, &'static str) {
+    (
+        "authorization",
+        format!("Bearer {}", stegcluster_platform::auth::access::local_token()).leak(),
+    )
+}
 
 /// Returns the access control of a node without `--tokens`.
 fn default_access() -> AccessControl {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("admin.token"), AS_ADMIN.1.trim_start_matches("Bearer "))
-        .unwrap();
     AccessControl::open(None, dir.path(), Default::default()).unwrap()
 }
 
 /// Returns the headers that a local client needs for `target`.
-fn credentials(target: &str) -> &'static [(&'static str, &'static str)] {
-    if target.starts_with("/admin/") { &[AS_ADMIN] } else { &[] }
+fn credentials(target: &str) -> Vec<(&'static str, &'static str)> {
+    if target.starts_with("/admin/") { vec![as_admin()] } else { Vec::new() }
 }
 
 async fn send(routes: &ClientService, method: &str, target: &str) -> Response {
-    send_from(routes, method, target, credentials(target), routes.client).await
+    send_from(routes, method, target, &credentials(target), routes.client).await
 }
 
 async fn send_from(
@@ -326,12 +328,14 @@ async fn bad_requests_get_400_on_paths_with_several_methods() {
 }
 
 #[tokio::test]
-async fn admin_routes_need_the_token_from_every_address() {
+async fn admin_routes_need_the_token_and_the_own_machine_unless_the_node_is_open() {
     for exposure in [Exposure::Private, Exposure::Open] {
         let routes = router_with_exposure(&PauseGate::default(), exposure);
         for client in [routes.client, "192.0.2.2:9".parse().unwrap()] {
             for (method, target) in [("post", "/admin/faults/end"), ("get", "/admin/backup")] {
-                for (headers, expected) in [(&[][..], 403), (&[AS_ADMIN][..], 503)] {
+                let is_admitted = exposure == Exposure::Open || client == routes.client;
+                let with_token = if is_admitted { 503 } else { 403 };
+                for (headers, expected) in [(&[][..], 403), (&[as_admin()][..], with_token)] {
                     let response = send_from(&routes, method, target, headers, client).await;
                     assert_eq!(response.status(), expected, "{target} {client} {headers:?}");
                 }
@@ -372,7 +376,7 @@ async fn routes_with_names_are_only_for_the_own_machine() {
         ("127.0.0.1:9", &[], ""),
         ("[::ffff:127.0.0.1]:9", &[], ""),
         ("192.0.2.2:9", &[], private),
-        ("192.0.2.2:9", &[AS_ADMIN], ""),
+        ("192.0.2.2:9", &[as_admin()], private),
         ("127.0.0.1:9", &[host, ("origin", "http://localhost:8081")], ""),
         ("127.0.0.1:9", &[host, members_page], private),
         ("127.0.0.1:9", &[host, members_page, ("x-requested-with", "stegcluster")], private),
@@ -409,13 +413,15 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
     for (origin, token, client, expected) in [
         (None, None, local, 403),
         (None, None, remote, 403),
-        (None, Some(&*bearer), remote, 503),
+        (None, Some(&*bearer), local, 503),
+        (None, Some(&*bearer), remote, 403),
         (None, Some("Bearer wrong"), local, 401),
-        (None, Some("Bearer wrong"), remote, 401),
+        (None, Some("Bearer wrong"), remote, 403),
         (Some(own), None, local, 403),
-        (Some(own), Some(&*bearer), remote, 503),
+        (Some(own), Some(&*bearer), local, 503),
+        (Some(own), Some(&*bearer), remote, 403),
         (Some(member), None, local, 403),
-        (Some(member), Some(&*bearer), local, 503),
+        (Some(member), Some(&*bearer), local, 403),
         (Some("http://evil.example"), None, local, 403),
         (Some("http://evil.example"), Some(&*bearer), local, 403),
         (Some("null"), Some(&*bearer), local, 403),
@@ -472,11 +478,10 @@ async fn only_pages_of_members_may_read_responses() {
 
 /// The roles in ascending order, and the routes that each one adds. The first row is public.
 const ROLES: [(&str, &str); 5] = [
-    ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz"),
+    ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz /cluster/program"),
     (
         "monitor",
-        "/metrics /api/v1/status /cluster/node /cluster/events /cluster/history /cluster/failover \
-         /cluster/program",
+        "/metrics /api/v1/status /cluster/node /cluster/events /cluster/history /cluster/failover",
     ),
     (
         "read",
@@ -491,7 +496,7 @@ const ROLES: [(&str, &str); 5] = [
     (
         "admin",
         "/admin/backup /admin/keys /admin/backup/restore /admin/keys/restore /admin/keys/rotate /admin/forget /admin/faults \
-         /admin/faults/end /admin/form /admin/invite /admin/members /admin/transfer-leader",
+         /admin/faults/end /admin/invite /admin/members /admin/transfer-leader",
     ),
 ];
 
@@ -669,7 +674,7 @@ impl Fixture {
     }
 
     async fn get(&self, path: &str) -> TestResponse {
-        self.request("GET", path, credentials(path), b"").await
+        self.request("GET", path, &credentials(path), b"").await
     }
 
     async fn form(
@@ -981,7 +986,7 @@ async fn the_ledger_is_read_in_pages_and_by_id() {
 #[tokio::test]
 async fn bad_record_of_a_backup_is_named_by_its_line() {
     let rejected = Fixture::new()
-        .request("POST", "/admin/backup/restore", &[AS_ADMIN], b"\n\nx")
+        .request("POST", "/admin/backup/restore", &[as_admin()], b"\n\nx")
         .await
         .problem();
     assert_eq!((rejected.0, rejected.2.contains("line 3: ")), (400, true), "{}", rejected.2);

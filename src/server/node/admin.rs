@@ -9,13 +9,11 @@ use futures_util::{StreamExt, stream};
 use itertools::Itertools as _;
 use rustix::process::{Signal, getpid, kill_process};
 use stegcluster_api::admin::{
-    Direction, FailRequest, FaultAction, FormClusterRequest, InviteRequest, MembersAction,
-    MembersRequest,
+    Direction, FailRequest, FaultAction, InviteRequest, MembersAction, MembersRequest,
 };
 use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
-use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::membership::{MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::observe::events::EventKind;
 use stegcluster_cluster::peer::link::{Lane, Link};
@@ -200,7 +198,7 @@ async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -
             Ok(format!("{node} was removed").into())
         }
         AdminOp::Invite(request) => invite(replica, request).await,
-        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure => {
+        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::ConfirmErasure => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
         }
     }
@@ -270,20 +268,6 @@ where
     }
 }
 
-/// Forms the cluster without some of the configured nodes.
-async fn form(replica: &Replica, request: &FormClusterRequest) -> AdminResult {
-    let without = request.without.iter().join(", ");
-    match replica.bootstrap().form_without(&request.without).await {
-        Ok(()) => Ok(format!(
-            "a cluster was formed without {without}; if {without} has records of an older cluster, \
-             the new cluster cannot read them"
-        )
-        .into()),
-        Err(BootstrapError::Rejected(reason)) => Err(AdminError::Rejected(reason)),
-        Err(error) => Err(AdminError::Unavailable(error.to_string())),
-    }
-}
-
 impl From<TransferError> for AdminError {
     fn from(error: TransferError) -> Self {
         match error {
@@ -338,7 +322,6 @@ impl AdminExecutor {
                 let join = Some(join_value(member_contacts(replica, &request.node)));
                 invited.map(|outcome| AdminOutcome { join, ..outcome })
             }
-            (AdminOp::Form(request), None) => form(replica, request).await,
             (AdminOp::ConfirmErasure, None) => {
                 self.scrubber.confirm().await.map(|()| "confirmed".to_owned().into())
             }
@@ -599,11 +582,12 @@ mod tests {
         let replica = unjoined_replica(dir.path(), silent.local_addr().unwrap().to_string());
         let (operator, jobs) = AdminHandle::channel(2);
         replica.rt.clone().spawn_until_stop("operations", run(executor(replica), jobs));
-        let form = AdminOp::Form(FormClusterRequest { without: Default::default() });
-        let mut forming = Box::pin(operator.execute(form, None));
-        assert!(futures_util::poll!(&mut forming).is_pending());
+        let for_peer =
+            AdminOp::Restore(stegcluster_api::admin::RestoreRequest { node: "n2".parse().ok() });
+        let mut forwarded = Box::pin(operator.execute(for_peer, None));
+        assert!(futures_util::poll!(&mut forwarded).is_pending());
         operator.execute(AdminOp::Restore(Default::default()), None).await.unwrap();
-        assert!(futures_util::poll!(&mut forming).is_pending());
+        assert!(futures_util::poll!(&mut forwarded).is_pending());
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,11 +40,11 @@ use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, WatchedStore};
+use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
-use stegcluster_config::{ServeConfig, local_node};
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_platform::auth::access::AccessControl;
+use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
@@ -140,8 +140,7 @@ fn start_and_run(
         return Ok(ExitReason::Stopped);
     }
     let dir = config.data_dir.clone();
-    let single_node = !config.has_raft_port();
-    match run_until(config, cover, stop, disk, &restart) {
+    match run_until(config.clone(), cover, stop, disk, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
             if let Some(cause) = downtime.map(restart::reexec_after) {
@@ -150,13 +149,9 @@ fn start_and_run(
             Ok(ExitReason::Restart)
         }
         Err(error) => {
-            if matches!(error, NodeError::DiskFailed { .. } | NodeError::Store { .. }) {
-                // The owners may have changed while the node ran.
-                stegcluster_config::datadir::check_access(&dir)?;
-            }
             let Some(cause) = error.corruption() else { return Err(error) };
             DataDir::mark_corrupt(&dir, &cause)?;
-            if single_node {
+            if !has_peers(&config) {
                 return Err(NodeError::Corrupt { dir, cause });
             }
             // Rejoin in a new process, because old threads may still use the directory.
@@ -165,6 +160,13 @@ fn start_and_run(
             Err(NodeError::Corrupt { dir, cause })
         }
     }
+}
+
+/// Returns true if the node would know another one after a restart.
+fn has_peers(config: &ServeConfig) -> bool {
+    let saved = SavedSettings::load(&config.data_dir).unwrap_or_default().member;
+    let has_saved_peers = saved.is_some_and(|saved| !saved.members.is_empty());
+    config.has_raft_port() && (has_saved_peers || config.contacts().next().is_some())
 }
 
 /// Returns the cause if the data directory is corrupt.
@@ -273,7 +275,7 @@ fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
 struct Node {
     replica: Replica,
     runtimes: Runtimes,
-    /// `None` for a node that stays alone.
+    /// `None` for an isolated node.
     raft_listener: Option<TcpListener>,
     client_port: ReservedPort,
     pool: Pool,
@@ -311,7 +313,7 @@ impl Node {
         let rt = runtimes.raft.clone();
         let context = NodeContext {
             disk: disk.clone(),
-            trust: credentials.peers.clone(),
+            trust: credentials.peer_auth(),
             ..NodeContext::default()
         };
         let backlog = context.codec_backlog.clone();
@@ -324,7 +326,6 @@ impl Node {
         let opening = move || {
             let access =
                 AccessControl::open(owned.settings.tokens.as_deref(), &owned.data_dir, warnings)?;
-            local_node::keep_admin_token(access.local_token_path());
             // All credentials have proved usable, and the node has not used the network yet.
             let member = match SavedSettings::load(datadir.path()) {
                 // The node got this far only with `--allow-less-protection`.
@@ -354,11 +355,8 @@ impl Node {
         let credentials = self.credentials.clone();
         let publisher =
             StatusPublisher::new(replica.clone(), stats.clone(), pause.clone(), credentials);
-        let reload =
-            self.credentials.clone().reload_loop(replica.rt.clone(), Arc::clone(&replica.metrics));
-        replica.rt.spawn_until_stop("certificates", reload);
-        let reload = self.credentials.clone().reload_secret_loop(replica.clone());
-        replica.rt.spawn_until_stop("secret", reload);
+        let reload = self.credentials.clone().reload_loop(replica.clone());
+        replica.rt.spawn_until_stop("credentials", reload);
         replica.rt.spawn_until_stop("settings", saved_settings::keep_current(replica.clone()));
         replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
@@ -446,7 +444,7 @@ impl Node {
             histories,
             traffic: self.replica.links.traffic().clone(),
             info: NodeSettings {
-                secret_file: security::secret_file(config),
+                secret_file: config.secret_file(),
                 start_command: if config.settings.supervise {
                     None
                 } else {
@@ -457,7 +455,7 @@ impl Node {
                     .unwrap_or_else(|_| config.data_dir.clone()),
             },
             secret: self.credentials.secret.clone(),
-            ca: config.tls.as_ref().map(|files| files.ca.clone()),
+            has_tls: config.tls.is_some(),
         });
         let clients = ServeLimits {
             connections_max: config.settings.connections_max.min(net::connection_budget()),
@@ -507,18 +505,16 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
     let page = dashboard_link(config, scheme);
     if access.requires_tokens() {
         tracing::info!("the dashboard is at {page}; it requires a token");
-    } else if std::io::stderr().is_terminal()
-        && let Ok(token) = std::fs::read_to_string(access.local_token_path())
-    {
+    } else if std::io::stderr().is_terminal() {
         // Only a terminal gets the token, because others may read a log file or the journal.
-        tracing::info!("the dashboard is at {page}#token={}", token.trim());
+        tracing::info!("the dashboard is at {page}#token={}", local_token());
     } else {
         let file = access.local_token_path().display();
         tracing::info!(
             "the dashboard is at {page}; to control nodes there, use the token in {file}"
         );
     }
-    if config.has_raft_port() && config.contacts().next().is_none() {
+    if !config.raft_listen.ip().is_loopback() && config.contacts().next().is_none() {
         tracing::info!(
             "to add machines, run in another terminal: stegcluster members invite (with --install if they lack stegcluster)"
         );
@@ -556,6 +552,11 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
         let message = "anybody who reaches the client port can list the recipients, and mark a copy \
                        in any name (--open). Outside a trusted network, use tokens";
         warnings.set("exposure", message.to_owned());
+    }
+    if config.settings.allow_less_protection {
+        let message = "allow_less_protection is on: turn it off before the next start, so that a \
+                       forgotten flag stops this node again";
+        warnings.set("protection", message.to_owned());
     }
 }
 

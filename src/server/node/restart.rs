@@ -15,6 +15,7 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::settings;
+use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_platform::{clock, rt};
 use tokio_util::sync::CancellationToken;
@@ -113,7 +114,7 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 /// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
     stegcluster_platform::observe::log::flush();
-    executable::command().args(arguments).exec()
+    executable::command().env(INHERITED_TOKEN_VARIABLE, local_token()).args(arguments).exec()
 }
 
 #[cfg(test)]

@@ -74,7 +74,6 @@ fn save(replica: &Replica, MemberAddresses { own, peers }: MemberAddresses) {
         let warning = failure.map(|error| format!("{error}; the next start may need --join"));
         replica.warnings.update(WARNING, warning);
     }
-    // This comes second: a data directory that lacks remembered peers counts as an older copy.
     if let Some(cluster) = replica.datadir().identity().cluster_uuid {
         local_node::remember(config, cluster, &own, &peers);
     }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::{
-    FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest, TransferReport,
-    TransferRequest,
+    FailRequest, InviteRequest, MembersRequest, RestoreRequest, TransferReport, TransferRequest,
 };
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_platform::net::serve::WriteGuard;
@@ -20,7 +19,6 @@ pub enum AdminOp {
     TransferLeader(TransferRequest),
     Members(MembersRequest),
     Invite(InviteRequest),
-    Form(FormClusterRequest),
     /// Waits until every member has removed the erased names from its files.
     ConfirmErasure,
 }
@@ -31,11 +29,9 @@ impl AdminOp {
         match self {
             Self::Fail(request) => request.node.as_ref(),
             Self::Restore(request) => request.node.as_ref(),
-            Self::TransferLeader(_)
-            | Self::Members(_)
-            | Self::Invite(_)
-            | Self::Form(_)
-            | Self::ConfirmErasure => None,
+            Self::TransferLeader(_) | Self::Members(_) | Self::Invite(_) | Self::ConfirmErasure => {
+                None
+            }
         }
     }
 }

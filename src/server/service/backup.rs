@@ -68,10 +68,7 @@ impl Service {
                 return Ok(offered);
             }
         }
-        // Without a cluster secret, an embed creates a key too. Only a marked copy needs it later.
-        let needs_keys = self.deps().secret.secret().is_some()
-            || self.copy_index(Consistency::Stale).await?.has_copies();
-        if needs_keys && !self.watermark_keys().await?.is_empty() {
+        if !self.watermark_keys().await?.is_empty() {
             self.check_secret_file().await?;
         }
         Ok(self.deps().secret.secret())

@@ -81,10 +81,7 @@ pub enum ServiceError {
          the secret that the backup was made with"
     )]
     WrongSecret,
-    #[error(
-        "this node has no secret to seal the watermark keys with, so a backup could not trace \
-         copies; start all nodes with the same --cluster-secret-file"
-    )]
+    #[error("this node has no secret to seal the watermark keys with")]
     NoSecret,
     #[error(transparent)]
     Program(#[from] ProgramError),

@@ -32,7 +32,7 @@ use super::{Permit, Result, Service, ServiceError};
 use crate::scheduler::pool::Reservation;
 
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
-    and nobody can trace this copy. For copies that you send out, run `stegcluster serve`, or add --data-dir";
+    and nobody can trace this copy. For copies that you send out, run `stegcluster serve --init`, or add --data-dir";
 
 /// A request to watermark an image.
 pub struct MarkRequest {

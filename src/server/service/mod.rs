@@ -32,7 +32,6 @@ mod tests;
 mod trace;
 mod upload;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -120,8 +119,8 @@ pub struct ServiceDeps {
     pub info: NodeSettings,
     /// The cluster secret, which encrypts the watermark keys in backups.
     pub secret: Keyring,
-    /// The file with the nodes' CA certificate; `None` where clients use plain HTTP.
-    pub ca: Option<PathBuf>,
+    /// True if the client port serves HTTPS.
+    pub has_tls: bool,
 }
 
 /// How much a response may reveal to its client, on a route that anybody may use.
@@ -355,7 +354,7 @@ impl Service {
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.
     pub fn scheme(&self) -> &'static str {
-        if self.deps().ca.is_some() { "https" } else { "http" }
+        if self.deps().has_tls { "https" } else { "http" }
     }
 
     /// Sends an admin operation to the node and waits for the outcome.

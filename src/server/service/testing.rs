@@ -164,7 +164,7 @@ impl TestService {
             traffic: TrafficCounters::default(),
             info: super::NodeSettings::default(),
             secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
-            ca: None,
+            has_tls: false,
         });
         Self { service, ledger, status, _operations: operations, rt, pool }
     }

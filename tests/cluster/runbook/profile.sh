@@ -90,13 +90,6 @@ api() {
 
 metric() { api /metrics | sed -n "s/^stegcluster_$1 //p"; }
 
-# Checks the condition of the alert StegclusterCertificateExpiring.
-expires_soon() {
-  local first
-  first=$(metric 'certificate_expiry_timestamp_seconds{.*}' | sort -n | head -1)
-  [ $((first - $(date +%s))) -lt $((14 * 86400)) ]
-}
-
 # commit [ID]: writes a record.
 commit() { api /api/commit -X POST ${1:+-H "Idempotency-Key: $1"}; }
 
@@ -120,9 +113,9 @@ firewall() {
 # prepare NUMBER: lists a new node in cluster.yaml, and creates the directory on its machine.
 prepare() {
   local dir=~/../n$1/stegcluster
-  stegcluster certs node "n$1" --host "10.231.0.$1" --dir ../certs --out "$dir"
+  mkdir "$dir"
   sed "/^nodes:/a\\  n$1: 10.231.0.$1:8081" cluster.yaml > "$dir/cluster.yaml"
-  cp secret token tokens "$dir"
+  cp node.pem node.key ca.pem secret token tokens "$dir"
 }
 
 # Turns TLS and the configured secret off.

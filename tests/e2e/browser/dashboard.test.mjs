@@ -1380,18 +1380,26 @@ describe("behind nginx", () => {
       assert.equal(await post("api/commit", { ...run, ...own }), 200);
       assert.equal(await post("api/commit", { ...run, Origin: "http://evil.example.com" }), 403);
       for (const headers of [{}, own]) assert.match(String(await post("admin/restore", headers)), /^40[13]$/);
+      for (const id of cluster.nodes.keys()) {
+        assert.equal(await post("admin/restore", { Authorization: `Bearer ${await cluster.adminToken(id)}` }), 403);
+      }
       await withPage(`http://evil.example.com:${port}/steg/`, {}, (page) => textIs(page, "body", /set public_url/));
     });
   });
 
   test("the documented configuration serves the whole dashboard, also when its node dies", async () => {
+    // Only an open node accepts its admin token through a proxy.
+    await cluster.stop();
+    cluster = await Cluster.start(3, { flags: [...cluster.flags, "--open"] });
+    for (const id of cluster.nodes.keys()) await cluster.healthy(id);
     const url = `http://steg.example.com:${port}/steg`;
     await withNginx(cluster, DOCUMENTED, port, () =>
       withPage("about:blank", {}, async (page) => {
         const urls = [];
         page.on("request", (request) => urls.push(request.url()));
         await page.goto(url);
-        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        // The banner shows this warning only while all nodes are healthy.
+        await textIs(page, "#banner.quiet", /--open/);
         await textIs(page, "#unreached", /only the messages of n\d/);
         const home = (await page.textContent("#unreached")).match(/n\d/)[0];
         // This cover is larger than nginx's default limit.

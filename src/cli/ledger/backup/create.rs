@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
-use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
+use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_api::problem::Code;
@@ -135,7 +135,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let (source, others): (Vec<_>, Vec<_>) =
         members.iter().partition(|member| member.server.as_ref() == Some(server));
     let mut problems = Vec::from_iter(defect.map(|defect| defect.to_string()));
-    problems.extend(secret_mismatch(members.iter().map(|member| &member.status)));
     problems.extend(others.iter().filter_map(|other| missing_records(&other.status, &header)));
 
     // An incomplete backup is better than none, but must not replace a complete one.

@@ -1,11 +1,13 @@
-//! Tests cluster bootstrap. It requires all configured nodes or `members form`, so that a second
-//! cluster can never form.
+//! Tests cluster bootstrap. It requires all configured nodes, so that a second cluster can never form.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_config::datadir::{DataDir, Identity};
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::net::LinkQuality;
 use stegcluster_platform::sim::{self, process, random};
@@ -13,8 +15,8 @@ use stegcluster_platform::sim::{self, process, random};
 use crate::clients;
 use crate::cluster::Cluster;
 use crate::faults::{Fault, quality};
-use crate::properties::liveness;
 use crate::properties::tolerance::writes_commit;
+use crate::properties::{BootstrapChecker, liveness};
 use crate::run::{check_final_state, scenario};
 
 const NO_SOLO: Option<Duration> = None;
@@ -48,14 +50,12 @@ fn ensure(cluster: &Cluster, condition: bool, message: &str) {
     }
 }
 
-/// Runs `stegcluster members form --without` on `host`.
-async fn form_without(cluster: &Cluster, host: usize, missing: usize) -> Result<(), String> {
-    let replica = cluster.hosts[host].running().ok_or("not running")?.replica;
-    let without: BTreeSet<NodeName> = [cluster.hosts[missing].name.clone()].into();
-    let task = process::spawn_on(cluster.hosts[host].ip, async move {
-        replica.bootstrap().form_without(&without).await.map_err(|error| error.to_string())
-    });
-    task.await.unwrap_or_else(|error| Err(error.to_string()))
+/// Waits until the first founder has saved its cluster.
+async fn await_founding(cluster: &Cluster) {
+    let started = clock::now();
+    while uuid(cluster, 0).is_none() && started.elapsed() < BOOTSTRAP_WAIT {
+        sim::advance(Duration::from_millis(1)).await;
+    }
 }
 
 #[test]
@@ -66,7 +66,9 @@ fn lost_disk_does_not_let_a_second_cluster_form() {
         cluster.hosts[n2].start();
         sim::advance(BOOTSTRAP_WAIT).await;
         ensure(&cluster, uuid(&cluster, n1).is_none(), "a cluster formed without n3");
-        ensure(&cluster, form_without(&cluster, n2, n3).await.is_ok(), "bootstrap failed");
+        cluster.hosts[n3].start();
+        await_founding(&cluster).await;
+        cluster.hosts[n3].kill();
         sim::advance(Duration::from_secs(5)).await;
         let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[n1]).await;
         ensure(&cluster, is_acknowledged, "the two nodes accept no writes");
@@ -77,14 +79,14 @@ fn lost_disk_does_not_let_a_second_cluster_form() {
         cluster.hosts[n2].kill();
         Fault::Wipe(n1).begin(&cluster).await;
         Fault::Wipe(n1).end(&cluster).await;
-        cluster.hosts[n3].start();
+        Fault::Wipe(n3).begin(&cluster).await;
+        Fault::Wipe(n3).end(&cluster).await;
         sim::advance(BOOTSTRAP_WAIT).await;
         let formed = uuid(&cluster, n1).or(uuid(&cluster, n3));
         ensure(&cluster, formed.is_none(), "a second cluster formed");
         cluster.hosts[n2].start();
         sim::advance(BOOTSTRAP_WAIT).await;
         ensure(&cluster, uuid(&cluster, n2) == first, "n2 left its cluster");
-        ensure(&cluster, form_without(&cluster, n1, n3).await.is_err(), "a second cluster formed");
         let stored = clients::ledger_of(&cluster.hosts[n2]).map(|(records, _)| records);
         ensure(&cluster, stored == Some(1), "the first cluster's record is gone");
     });
@@ -112,9 +114,9 @@ fn bootstrap_completes_despite_crashes() {
     with_hosts(NO_SOLO, |cluster| async move {
         let victim = random::draw(|rng| rng.range(0..=2)) as usize;
         cluster.hosts.iter().for_each(|host| host.start());
-        // Forming a cluster takes about 30 ms.
+        // Forming a cluster takes about 150 ms.
         for _ in 0..3 {
-            sim::advance(Duration::from_millis(random::draw(|rng| rng.range(0..=30)))).await;
+            sim::advance(Duration::from_millis(random::draw(|rng| rng.range(0..=150)))).await;
             Fault::Kill(victim).begin(&cluster).await;
             sim::advance(Duration::from_millis(random::draw(|rng| rng.range(0..=2000)))).await;
             Fault::Kill(victim).end(&cluster).await;
@@ -150,45 +152,83 @@ fn founders_elect_a_leader_if_the_first_candidate_is_lost_after_their_votes() {
     });
 }
 
-#[test]
-fn node_that_crashed_during_bootstrap_joins_the_same_cluster_later() {
-    with_hosts(NO_SOLO, |cluster| async move {
-        let victim = random::draw(|rng| rng.range(0..=2)) as usize;
-        let at = (victim + 1) % 3;
-        cluster.hosts.iter().for_each(|host| host.start());
-        sim::advance(Duration::from_millis(random::draw(|rng| rng.range(0..=30)))).await;
-        Fault::Kill(victim).begin(&cluster).await;
-        sim::advance(Duration::from_secs(2)).await;
-        // The node rejects the request if it already belongs to a cluster.
-        let formed = form_without(&cluster, at, victim).await.is_ok();
-        ensure(&cluster, formed || uuid(&cluster, at).is_some(), "bootstrap failed");
-        sim::advance(Duration::from_secs(5)).await;
-        Fault::Kill(victim).end(&cluster).await;
-        liveness::await_healthy(&cluster).await;
-        check_final_state(&cluster).await;
-    });
+/// Gives the first founder `fault` at each step of a formation: one run for each delay of a packet, until
+/// the cluster commits before the fault.
+fn interrupt_each_step(fault: fn(usize) -> Fault) {
+    const DELAY_MS: u64 = 10;
+    const STEPS_MAX: u64 = 200;
+    let members_seen = Arc::new(Mutex::new(BTreeSet::new()));
+    let has_committed = Arc::new(AtomicBool::new(false));
+    for step in 0..STEPS_MAX {
+        let members = Arc::clone(&members_seen);
+        let committed = Arc::clone(&has_committed);
+        let outcome = scenario(step, None, move |_| async move {
+            let cluster = Arc::new(Cluster::new(&[NO_SOLO; 3], Default::default()));
+            quality(
+                &cluster,
+                LinkQuality { delay_ms: (DELAY_MS, DELAY_MS), ..LinkQuality::default() },
+            );
+            // The nodes start in turn, so that one fetches the config before the other.
+            for host in &cluster.hosts[..3] {
+                host.start();
+                sim::advance(Duration::from_millis(3 * DELAY_MS)).await;
+            }
+            sim::advance(Duration::from_millis(step * DELAY_MS)).await;
+            members.lock().unwrap().insert((0..3).filter_map(|host| uuid(&cluster, host)).count());
+            let founder = cluster.hosts[0].running();
+            committed
+                .store(founder.is_some_and(|it| it.replica.views.borrow().committed > 0), Relaxed);
+
+            let fault = fault(0);
+            fault.begin(&cluster).await;
+            if matches!(fault, Fault::Wipe(_)) {
+                // A cluster that only the lost disk knew does not count.
+                cluster.checks.lock().bootstrap = BootstrapChecker::default();
+            } else {
+                // The checks fail if this record is acknowledged on one disk.
+                clients::put_new(&cluster, &cluster.hosts[0]).await;
+                sim::advance(Duration::from_millis(random::draw(|rng| rng.range(0..=2000)))).await;
+            }
+            fault.end(&cluster).await;
+            liveness::await_healthy(&cluster).await;
+            check_final_state(&cluster).await;
+            (cluster, Duration::ZERO)
+        });
+        assert!(outcome.violations.is_empty(), "{}", crate::seeds::report(step, &outcome));
+        if has_committed.load(Relaxed) {
+            assert_eq!(*members_seen.lock().unwrap(), [0, 1, 2, 3].into(), "a step had no fault");
+            return;
+        }
+    }
+    panic!("no cluster has formed without a fault");
 }
 
 #[test]
-fn members_form_bootstraps_the_cluster_and_the_missing_node_joins_later() {
+fn one_cluster_forms_if_the_founder_crashes_at_any_step() {
+    [Fault::Kill, Fault::PowerOff, Fault::Wipe].into_iter().for_each(interrupt_each_step);
+}
+
+#[test]
+fn one_cluster_forms_if_the_founder_is_partitioned_at_any_step() {
+    [Fault::Isolate, Fault::BlockInbound, Fault::BlockOutbound]
+        .into_iter()
+        .for_each(interrupt_each_step);
+}
+
+#[test]
+fn founder_that_crashed_between_its_two_files_keeps_its_cluster() {
     with_hosts(NO_SOLO, |cluster| async move {
-        let missing = random::draw(|rng| rng.range(0..=2)) as usize;
-        let [one, other] = [(missing + 1) % 3, (missing + 2) % 3];
-        cluster.hosts[one].start();
-        sim::advance(Duration::from_secs(2)).await;
-        ensure(
-            &cluster,
-            form_without(&cluster, one, missing).await.is_err(),
-            "one node was enough",
-        );
-        cluster.hosts[other].start();
-        sim::advance(Duration::from_secs(2)).await;
-        ensure(&cluster, form_without(&cluster, one, other).await.is_err(), "left out a live node");
-        ensure(&cluster, form_without(&cluster, one, missing).await.is_ok(), "bootstrap failed");
-        sim::advance(Duration::from_secs(2)).await;
-        let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[other]).await;
-        ensure(&cluster, is_acknowledged, "the two nodes accept no writes");
-        cluster.hosts[missing].start();
+        cluster.hosts.iter().for_each(|host| host.start());
+        await_founding(&cluster).await;
+        let founder = &cluster.hosts[0];
+        founder.kill();
+        sim::advance(Duration::from_secs(1)).await;
+        process::enter(founder.ip, || {
+            let datadir = DataDir::open("/data/n1".as_ref(), &founder.name).unwrap();
+            let unformed = Identity { cluster_uuid: None, raft_id: None, ..datadir.identity() };
+            datadir.save_identity(&unformed).unwrap();
+        });
+        founder.start();
         liveness::await_healthy(&cluster).await;
         check_final_state(&cluster).await;
     });

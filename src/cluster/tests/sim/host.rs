@@ -135,7 +135,7 @@ impl Host {
             is_temporary: false,
             restricting_settings: BTreeMap::new(),
             hints: Vec::new(),
-            entry: if founders == 1 && index == 0 { Entry::Alone } else { Entry::Form },
+            entry: if founders == 1 && index == 0 { Entry::Init } else { Entry::Form },
             tls: None,
             settings: plain,
             timings: Timings::default(),

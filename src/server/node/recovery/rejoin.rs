@@ -85,7 +85,7 @@ fn request_identity(
         LocalPeer::new(config.id.clone()),
         FaultGate::default(),
     )
-    .with_trust(NodeCredentials::read(config)?.peers);
+    .with_trust(NodeCredentials::read(config)?.peer_auth());
     links.move_to(Location::at_start(config));
     let join = JoinRequest { former, ..JoinRequest::new(config, instance, &links) };
     let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();

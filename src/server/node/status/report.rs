@@ -7,10 +7,10 @@ use std::time::Duration;
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Obstacle,
-    ObstacleKind, Role, secret_mismatch, secret_replacement, split_addr,
+    ObstacleKind, Role, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_cluster::bootstrap::{BOOTSTRAP_WARNING, VOTE_WARNING};
+use stegcluster_cluster::bootstrap::BOOTSTRAP_WARNING;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::replica::LOST_ADDRESS_WARNING;
 use stegcluster_cluster::state::{NodeState, Place, REFUSED};
@@ -32,14 +32,13 @@ const LOG_TAIL_ENTRIES: usize = 12;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The subjects of the warnings that may keep a node from working with others, the most telling first.
-const OBSTACLES: [(&str, ObstacleKind); 9] = [
+const OBSTACLES: [(&str, ObstacleKind); 8] = [
     (DIVERGED_WARNING, ObstacleKind::Known),
     (LOST_ADDRESS_WARNING, ObstacleKind::Known),
     (machine::WRONG_ADDRESS_WARNING, ObstacleKind::Known),
     (REFUSED, ObstacleKind::Known),
     (MTU_WARNING, ObstacleKind::Known),
     (machine::SETUP_WARNING, ObstacleKind::Guessed),
-    (VOTE_WARNING, ObstacleKind::Waiting),
     (BOOTSTRAP_WARNING, ObstacleKind::Waiting),
     (non_members::UNLISTED_WARNING, ObstacleKind::Waiting),
 ];
@@ -115,11 +114,7 @@ impl StatusPublisher {
             let responding = peers.values().filter(|peer| peer.last_error.is_none());
             own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
         }
-        // Do not publish the fingerprint of a secret that authenticates peers.
-        let secret =
-            if self.credentials.tls.is_some() { self.credentials.secret.secret() } else { None };
-        own.secret_fingerprint = secret.as_ref().map(ClusterSecret::fingerprint);
-        // The exception is a new secret: the operator must see that all nodes have the same one.
+        // The operator must see that all nodes have the same new secret.
         let new_secret = self.credentials.secret.new_secret();
         own.new_secret_fingerprint = new_secret.as_ref().map(ClusterSecret::fingerprint);
         own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
@@ -175,7 +170,7 @@ impl StatusPublisher {
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         let warnings = &self.replica.warnings;
-        warnings.update("secrets", secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)));
+        warnings.update("secrets", secret_replacement(&nodes));
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         let earlier = std::mem::take(lagging);
         let timeout = self.replica.links.extended(PROGRESS_TIMEOUT);

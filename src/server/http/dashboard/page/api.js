@@ -185,7 +185,7 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
       return Object.assign(response, { node });
     }
     const problem = await response.json().catch(() => PROXY_ERRORS[response.status] ?? { error: `status ${response.status}` });
-    const isRejected = response.status === 401 || (response.status === 403 && admin);
+    const isRejected = response.status === 401 || (response.status === 403 && admin && state.status?.access === "tokens");
     if (isRejected && isOwnMachine(base)) {
       // Keep a token with too few rights, because other requests can still use it.
       if (token && response.status === 401 && (!state.home || node === state.home)) forgetToken();

@@ -23,10 +23,6 @@ pub const BACKUP_SECRET: &str = "x-backup-secret";
 /// The code of the warning that a node in solo mode adds to each embed.
 pub const NO_RECORD: &str = "no_record";
 
-/// The response header that estimates how long a large image request would be queued on this node,
-/// in milliseconds. Sent with successful embed, extract, mark and trace responses.
-pub const BUSY_MS: &str = "x-busy-ms";
-
 /// Response to `POST /api/v1/embed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedResponse {

@@ -6,15 +6,6 @@
 
 use std::time::Duration;
 
-/// The minimum transfer rate of a connection or body. A slower transfer is aborted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MinRate {
-    /// The rate is checked once per window of this length.
-    pub window: Duration,
-    /// Minimum number of bytes in each window.
-    pub bytes_min: u64,
-}
-
 /// Maximum size of a request head on either port. Larger heads get 431 and close the connection.
 /// Also limits the trailer of a chunked body.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -33,32 +24,23 @@ pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 pub const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
 /// Maximum size of a form field other than a file (HTTP 400).
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
-/// Maximum size of a multipart header, including any preamble (HTTP 400). Checked once per chunk,
-/// so slightly larger headers may pass.
-pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
+/// Maximum size of the header of a form's part (HTTP 400).
+pub const PART_HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of originals in one trace request (HTTP 400).
 pub const TRACE_ORIGINALS_MAX: usize = 16;
 /// The command searches for each of up to this many originals, and ranks more first. The dashboard takes no more.
 pub const TRACE_ORIGINALS_UNRANKED_MAX: usize = 3;
 
-/// Maximum `JobCost::work` of a small job. Larger jobs wait in a separate queue.
-pub const SMALL_JOB_PIXELS_MAX: u64 = 1024 * 1024;
 /// Default time that a request may wait for memory and a codec thread (HTTP 503).
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upper bound of the `queue_timeout_s` setting.
 pub const QUEUE_TIMEOUT_S_MAX: u64 = 3600;
-/// Time that every job may run, in addition to what its estimated work needs (HTTP 413).
+/// Time that every job may run, in addition to what the size of its images needs (HTTP 413).
 pub const JOB_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Time that no job may exceed, whatever its file declares (HTTP 413).
 pub const JOB_TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// Maximum body size of a small image request. Larger requests wait in a separate queue.
-pub const SMALL_BODY_BYTES_MAX: u64 = 256 * 1024;
-/// How long a partly received request may wait for more memory (HTTP 503).
-pub const BODY_GROW_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of ledger pages read concurrently. Further requests wait.
-pub const CONCURRENT_PAGES_MAX: usize = 64;
-/// Largest value of the `Retry-After` header, in seconds.
-pub const RETRY_AFTER_S_MAX: u64 = 30;
+/// Memory for the pages of the ledger that are being read or sent. Further requests wait.
+pub const PAGES_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Lower bound of the `memory_mib` setting.
 pub const MEMORY_MIB_MIN: u64 = 256;
@@ -69,42 +51,30 @@ pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
 /// images, code, threads, and the allocator's reserve. Requests, covers and the index of images share
 /// the rest.
 pub const MEMORY_RESERVED_MIB: u64 = 128;
-/// Default limit on open client connections. A further connection evicts an idle one. If there is
-/// none, it gets 503 with `Retry-After` and is closed. An encrypted port closes it without a
-/// response, for this and all other connection limits.
+/// Default limit on open client connections. A further one gets 503 with `Retry-After`, or 429 if its
+/// address has half of them. An encrypted port closes it without a response.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 /// Lowers the default of [`CLIENT_CONNECTIONS_MAX`] on a node with little memory. The buffers of a
 /// connection take up to about 75 KiB, so this gives them at most 15 % of `memory_mib`.
 pub const CLIENT_CONNECTIONS_PER_MIB: u64 = 2;
-/// Default limit on client connections per IP address or IPv6 /64 (HTTP 429). Half of the total, so
-/// that a load balancer gets many connections but cannot take them all.
-pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX: usize = 2048;
-/// Upper bound of the configurable connection limits.
+/// Upper bound of the `connections_max` setting.
 pub const CONNECTIONS_CONFIGURED_MAX: usize = 1024 * 1024;
-/// Maximum number of open event streams and ledger exports (HTTP 503).
+/// Maximum number of open event streams and ledger exports (HTTP 503). One address gets half (HTTP 429).
 pub const STREAMS_MAX: usize = 256;
-/// Backups may open this many streams beyond the limits that visitors can use up.
-pub const ADMIN_STREAMS_RESERVED: usize = 16;
-/// Maximum number of open streams per IP address (HTTP 429).
-pub const STREAMS_PER_ADDRESS_MAX: usize = 128;
-/// Maximum number of open peer connections. Excess connections get 503 and are closed.
+/// Maximum number of open peer connections. Further ones are closed.
 pub const PEER_CONNECTIONS_MAX: usize = 2560;
 /// Lowers [`PEER_CONNECTIONS_MAX`] on a node with little memory.
 pub const PEER_CONNECTIONS_PER_MIB: u64 = 2;
-/// Maximum number of peer connections per IP address (HTTP 429). High, because all nodes may run on
-/// one host.
-pub const PEER_CONNECTIONS_PER_ADDRESS_MAX: usize = 2304;
 /// Buffer size of a client connection, per direction.
 pub const CLIENT_BUFFER_BYTES: usize = 32 * 1024;
 /// Buffer size of a peer connection, per direction. Sized for log replication.
 pub const PEER_BUFFER_BYTES: usize = 512 * 1024;
 
-/// Timeout for receiving the first request head of a connection. Also closes the idle connections
-/// of peers.
-pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client's connection stays open after a response, unless a new one evicts it. A request
-/// that is sent just as the node closes the connection is lost. So this is longer than clients and
-/// proxies usually keep an idle connection, which is up to two minutes.
+/// How long the connection of a peer stays open without a request.
+pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client's connection stays open without a request. A request that is sent just as the node
+/// closes the connection is lost. So this is longer than clients and proxies usually keep an idle
+/// connection, which is up to two minutes.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The kernel closes a connection between nodes if the other machine acknowledges nothing for this long.
 /// The kernel of a frozen node still acknowledges, until its buffer for that connection is full.
@@ -117,11 +87,9 @@ pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for receiving a request body (HTTP 408).
 pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// Minimum rate at which a client must send a request body (HTTP 408).
-pub const BODY_MIN_RATE: MinRate = MinRate { window: Duration::from_secs(5), bytes_min: 16 * 1024 };
-/// Minimum rate at which a client must read a response. Slower clients are disconnected.
-pub const RESPONSE_MIN_RATE: MinRate =
-    MinRate { window: Duration::from_secs(10), bytes_min: 32 * 1024 };
+/// Timeout for sending a response, or one chunk of a backup or an event stream. At 1 Mbit/s, that is
+/// enough for 37 MB.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for draining the body of a rejected request, so that the client can read the response.
 /// The connection is closed when it expires.
 pub const BODY_DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -138,9 +106,6 @@ pub const MEMBER_BODIES_BYTES_MAX: usize = PEER_BODY_BYTES_MAX;
 pub const NON_MEMBER_BODIES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of a bootstrap or join message, and of any message from a node without a cluster.
 pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of connections to the Raft port that no member has used. A further one evicts the
-/// oldest of the address that has the most.
-pub const NON_MEMBER_CONNECTIONS_MAX: usize = 256;
 /// How much a peer without the cluster secret may send over one connection, with all framing. Its
 /// largest message is a bootstrap config, with about 200 bytes for each founder.
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
@@ -210,13 +175,6 @@ pub const INVITATION_VALIDITY_MAX: Duration = Duration::from_hours(7 * 24);
 pub const TOKEN_BYTES_MIN: usize = 16;
 /// Maximum length of a token, which must fit in a header.
 pub const TOKEN_BYTES_MAX: usize = 512;
-/// Maximum burst of invalid tokens from one IP address (HTTP 429).
-pub const AUTH_FAILURES_MAX: u32 = 20;
-/// An IP address that sent too many invalid tokens gets 401 for one more per interval, and 429 for
-/// the others.
-pub const AUTH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Maximum number of IP addresses that are rate-limited individually. The rest share one bucket.
-pub const AUTH_ADDRESSES_MAX: usize = 10_000;
 /// Maximum number of records that one search scans. The response has a cursor to continue from.
 pub const SEARCH_RECORDS_MAX: usize = 20_000;
 /// Maximum length of a search query (HTTP 400).
@@ -240,9 +198,6 @@ const _: () = {
     assert!(PEER_DIAL_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
     assert!(DISK_LOW_BYTES < DISK_RESUME_BYTES);
     assert!(READ_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
-    assert!(CLIENT_CONNECTIONS_PER_ADDRESS_MAX < CLIENT_CONNECTIONS_MAX);
-    assert!(STREAMS_PER_ADDRESS_MAX < STREAMS_MAX);
-    assert!(PEER_CONNECTIONS_PER_ADDRESS_MAX < PEER_CONNECTIONS_MAX);
     assert!(TARGET_BYTES_MAX < HEAD_BYTES_MAX);
     assert!(MEMORY_RESERVED_MIB < MEMORY_MIB_MIN);
 };

@@ -30,10 +30,7 @@ pub fn add(layer: &mut Layer) -> Result<()> {
     layer.set_default("codec_threads", cores());
 
     let affordable = (memory_mib * limits::CLIENT_CONNECTIONS_PER_MIB) as usize;
-    let connections =
-        layer.parse_or("connections_max", limits::CLIENT_CONNECTIONS_MAX.min(affordable))?;
-    let per_client = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections);
-    layer.set_default("connections_per_client_max", per_client);
+    layer.set_default("connections_max", limits::CLIENT_CONNECTIONS_MAX.min(affordable));
 
     let preset = layer.parse_or("timings.preset", TimingPreset::default())?;
     layer.set_default("solo_after", format_duration_or_never(Some(preset.solo_after())));

@@ -108,7 +108,7 @@ pub struct Settings {
     /// this only once
     #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
     pub allow_less_protection: bool,
-    /// Number of image processing threads [default: one per core]
+    /// Number of images that are processed at once for this machine, and as many for others [default: one per core]
     #[arg(value_parser = integer(1..=limits::CODEC_THREADS_MAX))]
     pub codec_threads: usize,
     /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's memory,
@@ -124,13 +124,9 @@ pub struct Settings {
     #[arg(default_value_t = limits::QUEUE_TIMEOUT.as_secs())]
     #[arg(value_parser = integer(1..=limits::QUEUE_TIMEOUT_S_MAX))]
     pub queue_timeout_s: u64,
-    /// Maximum number of client connections
+    /// Maximum number of client connections. One other machine, such as a proxy, gets half of them
     #[arg(value_parser = integer(1..=limits::CONNECTIONS_CONFIGURED_MAX))]
     pub connections_max: usize,
-    /// Maximum number of client connections from one address. Behind a load balancer, set it to the number
-    /// that the balancer opens
-    #[arg(value_parser = integer(1..=limits::CONNECTIONS_CONFIGURED_MAX))]
-    pub connections_per_client_max: usize,
     /// Log format: text or json
     #[arg(id = "log.format", default_value = "text", value_parser = variant::<LogFormat>)]
     #[arg(long = "log-format", value_name = "FORMAT", help_heading = PROCESS)]

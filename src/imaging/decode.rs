@@ -64,7 +64,7 @@ pub fn is_jpeg(file: &[u8]) -> bool {
     file.starts_with(b"\xff\xd8\xff")
 }
 
-/// Image properties for estimating the CPU time and memory of a request.
+/// Image properties for estimating the memory of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImageInfo {
     /// Width in pixels, before the orientation is applied.
@@ -83,10 +83,6 @@ pub struct ImageInfo {
     pub coefficient_bytes: Option<u64>,
     /// Size of the file. 0 if the properties come from the cover cache.
     pub file_bytes: u64,
-    /// Number of colour samples.
-    pub carriers: u64,
-    /// True if the cover cache holds the pixels of this image.
-    pub pixels_cached: bool,
     /// True if the file is a JPEG.
     pub is_jpeg: bool,
     /// True if the file's compression has discarded detail.
@@ -111,8 +107,6 @@ impl ImageInfo {
             metadata_bytes: 0,
             coefficient_bytes: None,
             file_bytes: 0,
-            carriers: shape.carriers(),
-            pixels_cached: false,
             is_jpeg: false,
             is_lossy: false,
             has_alpha: shape.alpha,

@@ -19,7 +19,6 @@ pub mod cache;
 pub mod cancel;
 mod codecs;
 mod colour;
-pub mod cost;
 pub mod dct;
 pub mod decode;
 mod error;

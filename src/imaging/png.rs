@@ -25,12 +25,6 @@ pub fn encode(image: &Image) -> Bytes {
     encode_with(image, Filter::Adaptive, [])
 }
 
-/// Returns the memory for encoding a PNG, excluding its raster. For incompressible data, the `png`
-/// crate buffers both a deflate stream (up to 12 bits per byte) and an uncompressed fallback.
-pub fn encoding_bytes(raster_bytes: u64) -> u64 {
-    raster_bytes * 5 / 2
-}
-
 /// Like [`encode`], with another row filter, and with `chunks` before the samples.
 pub fn encode_with<'a>(
     image: &Image,

@@ -159,7 +159,7 @@ mod tests {
             let image = dataset(index).unwrap();
             let info = probe(&image).unwrap();
             // At one bit per sample, each image must hold 11,000 bytes, including payload headers.
-            assert!(info.carriers / 8 >= 11_000, "image {index}: {info:?}");
+            assert!(info.raster_bytes / 8 >= 11_000, "image {index}: {info:?}");
             digests.insert(Digest::sha256(&image));
         }
         assert_eq!(digests.len(), usize::from(IMAGES));

@@ -1,9 +1,8 @@
-//! An embed as one job: its method, its cost and its stego image. Begin with [`Codec::plan`].
+//! An embed as one job: its method and its stego image. Begin with [`Codec::plan`].
 
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_types::{Digest, EmbedSummary, Format, Method};
 
-use crate::cost::{self, JobCost};
 use crate::error::Result;
 use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robust, method_for};
 
@@ -24,13 +23,12 @@ impl JobOptions {
     }
 }
 
-/// An embed whose method and cost are known. It borrows nothing, so it can wait in a queue.
+/// An embed whose method is known. It borrows nothing, so it can wait in a queue.
 #[derive(Debug, Clone, Copy)]
 pub struct EmbedJob {
-    pub(crate) method: Method,
+    /// The method that [`Codec::run`] uses.
+    pub method: Method,
     options: JobOptions,
-    /// What [`Codec::run`] needs.
-    pub cost: JobCost,
 }
 
 /// The result of an [`EmbedJob`].
@@ -72,7 +70,7 @@ impl Codec {
         if options.robust || is_jpeg && !cover.dct_cached { None } else { Some(cover) }
     }
 
-    /// Chooses the method of an embed, and estimates its cost. `cover` describes `params.cover`.
+    /// Chooses the method of an embed. `cover` describes `params.cover`.
     ///
     /// # Errors
     /// The method conflicts with the format.
@@ -81,16 +79,7 @@ impl Codec {
         options: JobOptions,
         cover: &ImageInfo,
     ) -> Result<EmbedJob> {
-        let method = options.method_for(params, cover)?;
-        let secret_bytes = params.secret.len() as u64;
-        let cost = if options.robust {
-            cost::robust_embed(cover, secret_bytes)
-        } else {
-            let encrypted = params.passphrase.is_some();
-            let bits = params.bits.unwrap_or(1);
-            cost::embed(cover, secret_bytes, method, bits, encrypted)
-        };
-        Ok(EmbedJob { method, options, cost })
+        Ok(EmbedJob { method: options.method_for(params, cover)?, options })
     }
 
     /// Runs `job`, which was planned for these `params`.

@@ -38,7 +38,6 @@
 mod cache;
 mod capacity;
 mod changes;
-pub mod cost;
 mod embed;
 mod enlarge;
 mod error;
@@ -296,16 +295,14 @@ impl Codec {
     /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
     /// its DCT coefficients are cached.
     fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
-        let pixels = self.cache.peek::<PixelCover>(cover.sha256);
         if let Some(precover) = self.cache.peek::<Precover>(cover.sha256) {
-            let pixels_cached = pixels.is_some();
-            return Some(ImageInfo { pixels_cached, dct_cached: true, ..precover.info });
+            return Some(ImageInfo { dct_cached: true, ..precover.info });
         }
+        let pixels = self.cache.peek::<PixelCover>(cover.sha256);
         let is_lossy = pixels.as_ref().is_none_or(|cover| cover.is_lossy);
         let pixels = pixels.map(|cover| cover.image.shape);
         let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape);
         Some(ImageInfo {
-            pixels_cached: pixels.is_some(),
             dct_cached: coefficients.is_some(),
             is_jpeg: is_jpeg(cover.bytes),
             is_lossy,

@@ -62,7 +62,6 @@
 
 #![warn(missing_docs)]
 
-pub mod cost;
 mod detect;
 mod mark;
 mod signal;

@@ -3,13 +3,11 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use stegcluster_api::ident::FORMAT;
 use stegcluster_api::limits;
-use stegcluster_platform::clock;
 
-use crate::support::{Cluster, TIMEOUT, poll};
+use crate::support::{Cluster, TIMEOUT};
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -178,134 +176,58 @@ fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
     }
 }
 
-#[test]
-fn slow_senders_and_readers_are_disconnected() {
-    let cluster = Cluster::formed(1, &[]);
-    let port = cluster.nodes[0].http_port;
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let started = clock::now();
-            let mut silent = connect(port);
-            assert_eq!(read_to_end(&mut silent), "", "a silent connection gets no response");
-            assert!(started.elapsed() >= limits::HEADER_READ_TIMEOUT);
-        });
-        scope.spawn(|| {
-            let mut idle = connect(port);
-            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
-            idle.peek(&mut [0]).unwrap();
-            // A client may reuse its connection after a younger, silent one was closed.
-            read_to_end(&mut connect(port));
-            idle.write_all(
-                b"GET /healthz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n",
-            )
-            .unwrap();
-            assert_eq!(read_to_end(&mut idle).matches("HTTP/1.1 200").count(), 2);
-        });
-        scope.spawn(|| send_slowly(port, "GET /healthz HTTP/1.1\r\nx: ", 0));
-        scope.spawn(|| {
-            let head = form_head(1 << 20) + PART;
-            send_slowly(port, &head, 408);
-        });
-        scope.spawn(|| {
-            let mut reader = connect(port);
-            // Request more data than the socket buffers hold, and never read it.
-            let requests = "GET /api/dataset/3 HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(64);
-            let _ = reader.write_all(requests.as_bytes());
-            let closed = poll(TIMEOUT, || reader.write_all(b"GET").is_err().then_some(()));
-            assert!(closed.is_some(), "a stalled reader is still connected");
-        });
-    });
-    assert_eq!(cluster.nodes[0].client.commit("after-all-that").unwrap().status, 200);
+/// Connects from `127.0.0.host`, which a node takes for another machine.
+#[cfg(target_os = "linux")]
+fn connect_from(host: u8, port: u16) -> TcpStream {
+    use socket2::{Domain, Socket, Type};
+    use std::net::SocketAddr;
+
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
+    socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.into()
 }
 
-/// Sends `head`, then trickles single bytes. The server must respond with status `expected`, or
-/// close the connection silently if `expected` is 0.
-fn send_slowly(port: u16, head: &str, expected: u16) {
-    let mut stream = connect(port);
-    stream.write_all(head.as_bytes()).unwrap();
-    stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    let started = clock::now();
-    let mut response = Vec::new();
-    let closed = poll(TIMEOUT, || {
-        let mut buffer = [0; 1024];
-        let written = stream.write_all(b"x").is_ok();
-        match stream.read(&mut buffer) {
-            Ok(0) => Some(()),
-            Ok(bytes) => {
-                response.extend_from_slice(&buffer[..bytes]);
-                None
-            }
-            Err(_) => (!written).then_some(()),
-        }
-    });
-    let response = String::from_utf8_lossy(&response).into_owned();
-    // The connection may linger after a response.
-    let rejected = closed.is_some() || expected > 0;
-    assert!(rejected, "{head:?}: still connected after {:?}", started.elapsed());
-    assert_eq!(status(&response), expected, "{response}");
-}
-
+#[cfg(target_os = "linux")]
 #[test]
-fn connections_and_streams_are_limited_per_client() {
-    let settings = ["connections_max=200", "connections_per_client_max=150"];
-    let cluster = Cluster::formed(1, &settings);
+fn idle_connections_of_one_address_shut_out_nobody_else() {
+    let mut cluster = Cluster::formed(2, &["connections_max=32", "memory_mib=256"]);
     let port = cluster.nodes[0].http_port;
-    let mut streams = Vec::new();
-    let mut rejected = String::new();
-    for _ in 0..=limits::STREAMS_PER_ADDRESS_MAX {
-        let mut stream = connect(port);
-        // A client behind a proxy is no operator, and so has no reserve.
-        stream
-            .write_all(b"GET /cluster/events HTTP/1.1\r\nhost: localhost\r\nvia: 1.1 x\r\n\r\n")
-            .unwrap();
-        let mut buffer = [0; 512];
-        let bytes = stream.read(&mut buffer).unwrap();
-        rejected = String::from_utf8_lossy(&buffer[..bytes]).into();
-        streams.push(stream);
-    }
-    assert_eq!(status(&rejected), 429, "{rejected}");
-    assert!(rejected.contains("retry-after"), "{rejected}");
-
-    // The oldest idle connection makes way for a new one.
-    let mut idle: Vec<_> = (0..60).map(|_| connect(port)).collect();
-    let rejection = read_to_end(&mut idle[0]);
+    let flood = |port, count| (0..count).map(|_| connect_from(66, port)).collect::<Vec<_>>();
+    let mut silent_clients = flood(port, 40);
+    let rejection = read_to_end(&mut silent_clients[16]);
     assert_eq!(status(&rejection), 429, "{rejection}");
-    assert!(
-        rejection.contains("retry-after: 1") && rejection.contains("\"code\":\"busy\""),
-        "{rejection}"
-    );
-    drop((streams, idle));
-    let is_served = || send(port, get("/healthz", "").as_bytes()).0 == 200;
-    poll(TIMEOUT, || is_served().then_some(())).expect("the node accepts connections again");
+    assert!(rejection.contains("retry-after: 1") && rejection.contains("\"busy\""), "{rejection}");
+    let mut visitor = connect_from(2, port);
+    visitor.write_all(get("/healthz", "").as_bytes()).unwrap();
+    assert_eq!(status(&read_to_end(&mut visitor)), 200);
+
+    // The restarted peer needs new connections, and a commit needs that peer.
+    cluster.kill(1);
+    let _silent_peers = flood(cluster.nodes[0].raft_port, 600);
+    cluster.start(1);
+    cluster.wait_healthy();
+    assert_eq!(cluster.nodes[0].client.commit("during-the-flood").unwrap().status, 200);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-fn idle_connections_shut_out_neither_clients_nor_peers() {
-    let cluster = Cluster::formed(3, &["connections_max=32"]);
+fn stalled_upload_of_a_visitor_gives_way_to_the_own_user() {
+    const VISITOR_BYTES_MAX: usize = 32 << 20;
+    let cluster = Cluster::formed(1, &["memory_mib=512"]);
     let node = &cluster.nodes[0];
-    let flood = |port, count| (0..count).map(|_| connect(port)).collect::<Vec<_>>();
-    let mut silent_peers = flood(node.raft_port, limits::NON_MEMBER_CONNECTIONS_MAX + 1);
-    // `make bench-limits` checks that this is an eviction, and not the timeout of the handshake.
-    assert_eq!(read_to_end(&mut silent_peers[0]), "");
-    let _silent_clients = flood(node.http_port, 300);
-    assert_eq!(send(node.http_port, get("/healthz", "").as_bytes()).0, 200);
-    assert_eq!(node.client.commit("during-the-flood").unwrap().status, 200);
-}
-
-#[test]
-fn unread_public_files_shut_out_no_client_of_the_same_address() {
-    let cluster = Cluster::formed(1, &["connections_max=32"]);
-    let port = cluster.nodes[0].http_port;
-    // The responses exceed the kernel's buffers.
-    let requests = "GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(100);
-    let open_unread = |_| {
-        let mut stream = connect(port);
-        stream.write_all(requests.as_bytes()).unwrap();
-        stream.read_exact(&mut [0]).unwrap();
-        stream
-    };
-    let _unread: Vec<_> = (0..32).map(open_unread).collect();
-    assert_eq!(send(port, get("/healthz", "").as_bytes()).0, 200);
+    let mut upload = connect_from(66, node.http_port);
+    upload.write_all(form_head(VISITOR_BYTES_MAX).as_bytes()).unwrap();
+    let held = format!("requests_held_bytes {VISITOR_BYTES_MAX}");
+    cluster.wait("the upload has its memory", |_| {
+        let metrics = node.client.get("/metrics").ok()?.body;
+        String::from_utf8_lossy(&metrics).contains(&held).then_some(())
+    });
+    // This needs more than the other half, and is no image.
+    let reply = node.client.post("/api/trace", &[], &vec![0; VISITOR_BYTES_MAX + 1]).unwrap();
+    assert_eq!(reply.status, 415, "{}", reply.text());
+    assert_eq!(read_to_end(&mut upload), "");
 }
 
 #[test]
@@ -340,7 +262,7 @@ fn blank_png(width: u32, height: u32) -> Vec<u8> {
 /// Sends more concurrent large images than fit in memory, mixed with small requests.
 #[cfg(target_os = "linux")]
 #[test]
-fn large_images_stay_within_memory_and_do_not_block_small_requests() {
+fn large_images_stay_within_memory_and_small_requests_get_their_turn() {
     const MEMORY_MIB: u64 = 320;
     let memory = format!("memory_mib={MEMORY_MIB}");
     let cluster = Cluster::formed(1, &[&memory, "cover_cache_mib=0", "codec_threads=2"]);

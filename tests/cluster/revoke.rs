@@ -205,13 +205,9 @@ impl Site {
         *self.token.lock() = NEW_TOKEN;
         write_private(&self.path("token"), NEW_TOKEN);
         for index in KEPT {
-            let mut events = self.send(index, "GET /cluster/events", OLD_TOKEN);
-            let mut status_line = [0; 12];
-            events.read_exact(&mut status_line).unwrap();
-            assert_eq!(&status_line, b"HTTP/1.1 200");
             write_private(&self.file(index, "tokens"), &new);
-            read_all(events);
-            assert!(!self.accepts(index, OLD_TOKEN));
+            let is_revoked = || (!self.accepts(index, OLD_TOKEN)).then_some(());
+            self.cluster.wait("the old token is rejected", |_| is_revoked());
         }
     }
 

@@ -142,27 +142,6 @@ fn monitor_sees_the_status_and_only_admin_makes_backups() {
 }
 
 #[test]
-fn failed_auth_is_rate_limited_without_locking_out_known_clients() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("tokens");
-    write(&file, &[("read", READ), ("admin", ADMIN)]);
-    let mut cluster = Cluster::configured(1, &[&format!("tokens={}", file.display())]);
-    cluster.nodes[0].client = cluster.nodes[0].client.with_token(READ);
-    cluster.start(0);
-    cluster.wait_healthy();
-    let known = cluster.nodes[0].client.clone();
-    let guess = |number| known.with_token(&format!("a-guess-at-a-token-{number}"));
-    let codes: Vec<u16> =
-        (0..500).map(|number| code(&guess(number), "/api/records", None)).collect();
-    let checked = codes.iter().filter(|code| **code == 401).count();
-    assert!((20..30).contains(&checked), "{checked} of 500 guesses got 401");
-    assert_eq!(codes.last(), Some(&429));
-    // A valid token works, even if this address has never used it.
-    assert_eq!(code(&known.with_token(ADMIN), "/api/records", None), 200);
-    assert_eq!(code(&known, "/api/records", None), 200);
-}
-
-#[test]
 fn node_does_not_start_with_an_invalid_token_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");

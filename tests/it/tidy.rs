@@ -21,7 +21,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["detect"],
             &["verify"],
             &["mark"],
-            &["cost", "trace"],
+            &["trace"],
         ],
     ),
     ("platform", &[&["clock", "executable", "sim"], &["observe"], &["auth", "rt"], &["net"]]),

@@ -3,7 +3,7 @@
 
   tiny-frames    Without any credential, sends a request to the Raft port in frames of one byte.
   idle           Opens a thousand idle connections every three seconds, to one port after the other.
-  guesses        Guesses tokens from the honest client's address, as behind a proxy.
+  guesses        Sends wrong tokens from the honest client's address, as behind a proxy.
   slow-tiff      Traces a TIFF that takes minutes to decode. Every other time, it leaves without the response.
   slow-xmp       Marks a PNG whose XMP takes minutes to parse.
   tiny-forms     Begins large forms with many fields, and never finishes them.
@@ -19,7 +19,7 @@ open 1,024 files. Exits with 1 if
   - a node and its decoder processes use more than --memory-mib,
   - there is an election, a node panics, or the members change,
   - a node accepts a forgery, or
-  - fewer than 99 % of the honest marks or traces succeed.
+  - an honest mark or trace fails.
 
 Needs Linux, util-linux, iproute2, and the packages of attacks.txt.
 """
@@ -62,7 +62,6 @@ FRAME_BYTES = 16 * 1024
 LARGE_BODY_BYTES = 31 << 20
 LARGE_BODIES_PERIOD_S = 30
 NODE_FILES_MAX = 1024
-SUCCESS_SHARE_MIN = 0.99
 HONEST_TIMEOUT_S = 60
 HONEST_PAUSE_S = 0.5
 MEMORY_SAMPLE_S = 0.1
@@ -465,8 +464,8 @@ def measure(args, cluster, directory):
         print(f"honest {route}s: {len(times_s)} of {len(own)} succeeded{timing}")
         for failure, count in collections.Counter(attempt.failure for attempt in own if attempt.failure).most_common(3):
             print(f"  {count} times: {failure}")
-        if not times_s or len(times_s) < SUCCESS_SHARE_MIN * len(own):
-            missed.append(f"too many {route}s failed")
+        if not times_s or len(times_s) < len(own):
+            missed.append(f"a {route} failed")
     peaks = memory.result()
     print(f"peak memory: {', '.join(f'{mib:.0f}' for mib in peaks)} of {args.memory_mib} MiB")
     if max(peaks) > args.memory_mib:

@@ -15,21 +15,17 @@ import json
 import os
 import signal
 import socket
-import struct
 import subprocess
 import tempfile
 import time
 import urllib.request
-import zlib
 from concurrent.futures import ThreadPoolExecutor
 
-from nodes import ROOT, fetch, post_form, running, single_node
+from nodes import ROOT, fetch, running, single_node
 
 PHOTO = ROOT / "assets/astronaut.png"
 # From src/api/limits.rs.
-NON_MEMBER_CONNECTIONS_MAX = 256
 HANG_S = 60
-TRICKLE_INTERVAL_S = 0.3
 
 Measurement = collections.namedtuple("Measurement", "name ms limit_ms")
 
@@ -103,20 +99,6 @@ def send_until_closed(port, request):
             pass
 
 
-def trickle_until_closed(port, request):
-    with connect(port) as client, contextlib.suppress(ConnectionError):
-        client.sendall(request)
-        for _ in range(round(HANG_S / TRICKLE_INTERVAL_S)):
-            time.sleep(TRICKLE_INTERVAL_S)
-            client.sendall(b"x")
-
-
-def flood_until_evicted(port):
-    with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(connect(port)) for _ in range(NON_MEMBER_CONNECTIONS_MAX + 1)]
-        clients[0].recv(1)
-
-
 def hostile_clients(binary):
     post = b"POST /api/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n"
     form = post + b"content-type: multipart/form-data; boundary=B\r\ncontent-length: %d\r\n\r\n"
@@ -126,41 +108,11 @@ def hostile_clients(binary):
         b"\0 no HTTP\r\n\r\n", b"GET /" + endless, post + b"x: " + endless, form % (1 << 40),
         form % len(endless) + endless, chunked + b"xyz\r\n", chunked + b"0\r\nx: " + endless,
     ]
-    upload = form % len(endless) + b'--B\r\nContent-Disposition: form-data; name="file"\r\n\r\n'
-    downloads = b"GET /api/dataset/3 HTTP/1.1\r\nhost: localhost\r\n\r\n" * 64
     with three_nodes(binary) as (node, _, _):
         slowest_ms = max(duration_ms(send_until_closed, node.http_port, request) for request in malformed)
         yield Measurement("malformed requests are rejected", slowest_ms, 8000)
-        for name, client, port, request, limit_ms in [
-            ("a stranger at the Raft port", send_until_closed, node.raft_port, form % (1 << 30), 5000),
-            ("a silent client", send_until_closed, node.http_port, b"", 15_000),
-            ("a slow header", trickle_until_closed, node.http_port, post + b"x: ", 20_000),
-            ("a slow upload", trickle_until_closed, node.http_port, upload, 20_000),
-            ("a client that does not read", trickle_until_closed, node.http_port, downloads, 30_000),
-        ]:
-            yield Measurement(f"{name} is disconnected", duration_ms(client, port, request), limit_ms)
-        yield Measurement("the oldest silent peer is evicted", duration_ms(flood_until_evicted, node.raft_port), 3000)
-
-
-def black_png(width, height):
-    def chunk(kind, data):
-        return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
-
-    header = struct.pack(">IIBBBBB", width, height, 8, 2, 0, 0, 0)
-    rows = zlib.compress(bytes((3 * width + 1) * height))
-    return b"\x89PNG\r\n\x1a\n" + chunk(b"IHDR", header) + chunk(b"IDAT", rows) + chunk(b"IEND", b"")
-
-
-def small_requests_beside_large_images(binary):
-    covers = [black_png(3000, 2000 + number) for number in range(8)]
-    flags = ["--set=memory_mib=320", "--set=cover_cache_mib=0", "--set=codec_threads=2"]
-    with single_node(binary, flags) as node, ThreadPoolExecutor(len(covers)) as pool:
-        large = [pool.submit(post_form, node, "embed", {"file": b"x", "cover": cover}) for cover in 3 * covers]
-        times_ms = []
-        while not all(it.done() for it in large):
-            times_ms.append(duration_ms(commit, node))
-            times_ms.append(duration_ms(lambda: expect_ok(*post_form(node, "embed", {"file": b"small"}))))
-    yield Measurement("small requests beside large images", max(times_ms), 5000)
+        stranger_ms = duration_ms(send_until_closed, node.raft_port, form % (1 << 30))
+        yield Measurement("a stranger at the Raft port is disconnected", stranger_ms, 5000)
 
 
 def status_follows_its_event(binary):
@@ -230,7 +182,6 @@ def bench_shows_a_pause(binary):
 SITUATIONS = [
     commands_without_a_quorum,
     hostile_clients,
-    small_requests_beside_large_images,
     status_follows_its_event,
     kill_leader_agrees_with_others,
     bench_places_a_failover,

@@ -15,7 +15,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_api::limits::HEADER_READ_TIMEOUT;
+use stegcluster_api::limits::PEER_IDLE_TIMEOUT;
 use stegcluster_config::Timings;
 use stegcluster_platform::clock::{self, Instant};
 use tokio::sync::{Notify, mpsc, watch};
@@ -167,8 +167,8 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
     let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
     let mut connected = false;
     loop {
-        // A peer closes connections that are idle for `HEADER_READ_TIMEOUT`.
-        tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 2 } else { retry }).await;
+        // A peer closes connections that are idle for `PEER_IDLE_TIMEOUT`.
+        tokio::time::sleep(if connected { PEER_IDLE_TIMEOUT / 2 } else { retry }).await;
         // An election is about to need these connections.
         if ctx.suspicion.liveness() != Liveness::Alive {
             connected = false;

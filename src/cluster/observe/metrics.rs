@@ -71,10 +71,9 @@ metrics! {
     http_request_seconds: HistogramVec::new(["route"]), "Seconds from request head to response head.";
     http_in_progress: IntGauge::with_opts(), "Client requests in progress.";
     requests_held_bytes: IntGauge::with_opts(), "Memory held by request bodies.";
-    requests_rejected_total: IntCounterVec::new(["reason"]), "Requests rejected by admission control: timeout or size.";
-    codec_jobs_total: IntCounterVec::new(["outcome"]), "Codec jobs: ok, error (it panicked), abandoned by their clients, or stopped while they ran.";
+    requests_rejected_total: IntCounterVec::new(["reason"]), "Requests rejected by the scheduler: timeout or size.";
     codec_seconds: Histogram::with_opts(), "Duration of a codec job, excluding queueing.";
-    codec_queue: IntGauge::with_opts(), "Codec jobs that wait for a thread.";
+    codec_queue: IntGauge::with_opts(), "Codec jobs that wait for a thread or for memory.";
     cover_lookups_total: IntCounterVec::new(["outcome"]), "Lookups in the cover cache: hit or miss.";
     covers_evicted_total: IntCounter::with_opts(), "Entries evicted from the cover cache.";
     image_index_bytes: IntGauge::with_opts(), "Memory of the index of images, which jobs cannot use.";

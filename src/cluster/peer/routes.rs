@@ -24,7 +24,7 @@ use stegcluster_api::limits::{
 use stegcluster_platform::net::dial::{self, Body};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::net::rejections::RejectionLog;
-use stegcluster_platform::net::serve::{ConnInfo, PeerConn};
+use stegcluster_platform::net::serve::ConnInfo;
 use tokio::time::Interval;
 
 use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
@@ -116,8 +116,7 @@ pub enum Access {
     Anyone,
 }
 
-/// Whether the local membership lists the sender of a request. Other senders get less memory, and
-/// their connections may be evicted.
+/// Whether the local membership lists the sender of a request. Other senders get less memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SenderKind {
     Member,
@@ -268,12 +267,7 @@ impl PeerService {
         };
         let share = match kind {
             Err(rejection) => return reject(rejection),
-            Ok(SenderKind::Member) => {
-                if let Some(connection) = parts.extensions.get::<PeerConn>() {
-                    connection.protect();
-                }
-                routes.member_bodies.share()
-            }
+            Ok(SenderKind::Member) => routes.member_bodies.share(),
             Ok(SenderKind::NonMember) => routes.non_member_bodies.share(),
         };
         let response = (route.handler)(envelope, RequestBody { incoming, share }).await;

@@ -26,10 +26,7 @@ pub(crate) async fn serve(
     let guard = PortSecurity::Peers(PeerAuth::Open);
     let limits = ServeLimits {
         connections_max: 64,
-        connections_per_client_max: 64,
         buffer_bytes: CLIENT_BUFFER_BYTES,
-        min_write_rate: None,
-        header_read_max: Duration::from_secs(60),
         idle_max: Duration::from_secs(60),
         linger: Duration::ZERO,
         drain_max: Duration::ZERO,

@@ -199,12 +199,8 @@ impl Replica {
             connections_max: limits::PEER_CONNECTIONS_MAX
                 .min(affordable)
                 .min(net::connection_budget()),
-            connections_per_client_max: limits::PEER_CONNECTIONS_PER_ADDRESS_MAX,
             buffer_bytes: limits::PEER_BUFFER_BYTES,
-            header_read_max: limits::HEADER_READ_TIMEOUT,
-            idle_max: limits::HEADER_READ_TIMEOUT,
-            // No minimum rate: the connection to a frozen peer must survive until it wakes up.
-            min_write_rate: None,
+            idle_max: limits::PEER_IDLE_TIMEOUT,
             linger: Duration::ZERO,
             drain_max: Duration::ZERO,
         };

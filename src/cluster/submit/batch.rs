@@ -160,7 +160,7 @@ impl CommitLatency {
     }
 }
 
-/// Tells the batcher whether codec jobs wait for a thread on this node. Clones share their state.
+/// Tells the batcher whether codec jobs wait on this node. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct CodecBacklog(Arc<AtomicBool>);
 

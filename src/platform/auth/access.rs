@@ -14,7 +14,6 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 pub use super::tokens::{Principal, Role, TokensError, hash_token, is_token};
@@ -45,31 +44,6 @@ pub enum AccessError {
 struct TokenFile {
     path: PathBuf,
     tokens: RwLock<TokenTable>,
-    /// Notified after each change of `tokens`.
-    changed: watch::Sender<()>,
-}
-
-/// The event that a token loses a role. See [`AccessControl::revocation`].
-pub struct TokenRevocation {
-    file: Arc<TokenFile>,
-    digest: [u8; 32],
-    role: Role,
-}
-
-impl TokenRevocation {
-    /// Waits until the token no longer has the role.
-    pub async fn wait(self) {
-        let mut changes = self.file.changed.subscribe();
-        while self.has_role() {
-            // This cannot fail, because `self` owns the sender.
-            let _ = changes.changed().await;
-        }
-    }
-
-    fn has_role(&self) -> bool {
-        let tokens = self.file.tokens.read();
-        tokens.authenticate(&self.digest).is_some_and(|principal| principal.role >= self.role)
-    }
 }
 
 /// Authenticates bearer tokens. Clones share their state.
@@ -99,8 +73,7 @@ impl AccessControl {
             let tokens =
                 read(path).map_err(|cause| AccessError::Tokens { path: path.into(), cause })?;
             check_permissions(path, &warnings);
-            let changed = watch::Sender::new(());
-            Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens), changed }))
+            Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens) }))
         });
         let local_token_path = data_dir.join(LOCAL_TOKEN_FILE);
         store_local_token(data_dir)
@@ -133,13 +106,6 @@ impl AccessControl {
         }
     }
 
-    /// Returns the event that `token` loses `role`. Returns `None` without a tokens file, because
-    /// the local token does not change.
-    pub fn revocation(&self, token: &str, role: Role) -> Option<TokenRevocation> {
-        let file = Arc::clone(self.file.as_ref()?);
-        Some(TokenRevocation { file, digest: Sha256::digest(token.as_bytes()).into(), role })
-    }
-
     /// Reads the operator's file again if it has changed. If the new file cannot be used, the old
     /// tokens stay valid and a warning is set. Blocks on the disk.
     pub fn reload(&self) {
@@ -152,7 +118,6 @@ impl AccessControl {
                 if *current != tokens {
                     tracing::info!("reloaded the tokens from {path}");
                     *current = tokens;
-                    file.changed.send_replace(());
                 }
             }
             Err(cause) => {

@@ -1,5 +1,7 @@
-//! Limits concurrent streams, in total and per client IP address. Begin with
-//! [`ConnLimiter::acquire`].
+//! Limits the connections of a port, or its streams. Begin with [`ConnLimiter::acquire`].
+//!
+//! One address gets half of them, and all other machines together get three quarters. So one attacker
+//! shuts out no other client or peer, and several do not shut out the node's own machine.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,13 +18,14 @@ pub struct ConnLimiter {
 #[derive(Debug)]
 struct LimiterState {
     total_max: usize,
-    per_client_max: usize,
     counts: Mutex<ConnCounts>,
 }
 
 #[derive(Debug, Default)]
 struct ConnCounts {
     total: usize,
+    /// The part of `total` that other machines have.
+    remote: usize,
     by_client: HashMap<IpAddr, usize>,
 }
 
@@ -39,34 +42,38 @@ pub enum ConnLimitError {
 #[derive(Debug)]
 pub struct ConnPermit {
     shared: Arc<LimiterState>,
-    client: IpAddr,
+    /// `None` for the own machine.
+    client: Option<IpAddr>,
 }
 
 impl ConnLimiter {
-    /// Allows `total_max` connections or streams in total, and `per_client_max` per client.
-    pub fn new(total_max: usize, per_client_max: usize) -> Self {
-        let counts = Mutex::default();
-        Self { shared: Arc::new(LimiterState { total_max, per_client_max, counts }) }
+    /// Allows `total_max` connections or streams.
+    pub fn new(total_max: usize) -> Self {
+        Self { shared: Arc::new(LimiterState { total_max, counts: Mutex::default() }) }
     }
 
-    /// Acquires a permit for a connection or stream from `address`. It may exceed both limits by
-    /// `reserve`.
+    /// Acquires a permit for a connection or stream from the `remote` address, or else from the own machine.
     ///
     /// # Errors
     /// A limit is reached.
-    pub fn acquire(&self, address: IpAddr, reserve: usize) -> Result<ConnPermit, ConnLimitError> {
-        let client = client_key(address);
+    pub fn acquire(&self, remote: Option<IpAddr>) -> Result<ConnPermit, ConnLimitError> {
+        let total_max = self.shared.total_max;
         let mut counts = self.shared.counts.lock();
-        if counts.total >= self.shared.total_max + reserve {
+        if counts.total >= total_max {
             return Err(ConnLimitError::Total);
         }
-        let count = counts.by_client.entry(client).or_default();
-        if *count >= self.shared.per_client_max + reserve {
-            return Err(ConnLimitError::PerClient);
+        if let Some(client) = remote {
+            if counts.by_client.get(&client).is_some_and(|count| *count >= total_max / 2) {
+                return Err(ConnLimitError::PerClient);
+            }
+            if counts.remote >= total_max - total_max / 4 {
+                return Err(ConnLimitError::Total);
+            }
+            *counts.by_client.entry(client).or_default() += 1;
+            counts.remote += 1;
         }
-        *count += 1;
         counts.total += 1;
-        Ok(ConnPermit { shared: Arc::clone(&self.shared), client })
+        Ok(ConnPermit { shared: Arc::clone(&self.shared), client: remote })
     }
 }
 
@@ -74,26 +81,15 @@ impl Drop for ConnPermit {
     fn drop(&mut self) {
         let mut counts = self.shared.counts.lock();
         counts.total -= 1;
-        if let Some(count) = counts.by_client.get_mut(&self.client) {
+        let Some(client) = self.client else { return };
+        counts.remote -= 1;
+        if let Some(count) = counts.by_client.get_mut(&client) {
             *count -= 1;
             // Remove empty entries: otherwise the map would grow with every new address.
             if *count == 0 {
-                counts.by_client.remove(&self.client);
+                counts.by_client.remove(&client);
             }
         }
-    }
-}
-
-/// Returns the key for per-client limits: the IPv4 address, or the /64 prefix of an IPv6 address.
-/// One client can use a whole /64 network.
-pub fn client_key(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let mut octets = address.octets();
-            octets[8..].fill(0);
-            IpAddr::from(octets)
-        }
-        address @ IpAddr::V4(_) => address,
     }
 }
 
@@ -101,35 +97,21 @@ pub fn client_key(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn ip(text: &str) -> IpAddr {
-        text.parse().unwrap()
+    fn acquire(limiter: &ConnLimiter, address: &str) -> Result<ConnPermit, ConnLimitError> {
+        limiter.acquire(Some(address.parse().unwrap()))
     }
 
     #[test]
-    fn one_client_cannot_take_all_permits() {
-        let limiter = ConnLimiter::new(3, 2);
-        let (a, b, c) = (ip("10.0.0.1"), ip("10.0.0.2"), ip("10.0.0.3"));
-        let first = limiter.acquire(a, 0).unwrap();
-        let _second = limiter.acquire(a, 0).unwrap();
-        assert_eq!(limiter.acquire(a, 0).unwrap_err(), ConnLimitError::PerClient);
-        let third = limiter.acquire(b, 0).unwrap();
-        assert_eq!(limiter.acquire(c, 0).unwrap_err(), ConnLimitError::Total);
+    fn one_address_gets_half_and_all_of_them_three_quarters() {
+        let limiter = ConnLimiter::new(4);
+        let first = [(); 2].map(|()| acquire(&limiter, "10.0.0.1").unwrap());
+        assert_eq!(acquire(&limiter, "10.0.0.1").unwrap_err(), ConnLimitError::PerClient);
+        let _second = acquire(&limiter, "10.0.0.2").unwrap();
+        assert_eq!(acquire(&limiter, "10.0.0.3").unwrap_err(), ConnLimitError::Total);
+        let _own = limiter.acquire(None).unwrap();
+        assert_eq!(limiter.acquire(None).unwrap_err(), ConnLimitError::Total);
         drop(first);
-        assert!(limiter.acquire(a, 0).is_ok());
-        drop(third);
         assert_eq!(limiter.shared.counts.lock().by_client.len(), 1);
-    }
-
-    #[test]
-    fn clients_are_keyed_by_ipv6_prefix_or_ipv4_address() {
-        let limiter = ConnLimiter::new(9, 1);
-        let _own = limiter.acquire(ip("2001:db8:1:2:3::4"), 0).unwrap();
-        assert_eq!(
-            limiter.acquire(ip("2001:db8:1:2::9"), 0).unwrap_err(),
-            ConnLimitError::PerClient
-        );
-        assert!(limiter.acquire(ip("2001:db8:1:3::9"), 0).is_ok());
-        let _mapped = limiter.acquire(ip("::ffff:10.0.0.1"), 0).unwrap();
-        assert_eq!(limiter.acquire(ip("10.0.0.1"), 0).unwrap_err(), ConnLimitError::PerClient);
+        assert!(acquire(&limiter, "10.0.0.1").is_ok());
     }
 }

@@ -5,13 +5,11 @@
 //! authentication and encryption.
 
 pub mod conn_limit;
-mod conn_table;
 pub mod dial;
 pub mod dns;
 pub mod faults;
 pub mod handshake;
 pub mod lookup;
-pub mod min_rate;
 mod noise;
 pub mod own_address;
 pub mod rejections;
@@ -19,6 +17,7 @@ mod revocable;
 pub mod serve;
 mod stub_resolver;
 mod traffic_class;
+mod write_watch;
 
 pub use traffic_class::TrafficClass;
 

@@ -1,10 +1,9 @@
 //! Accepts connections and serves HTTP/1.1 over them, for both ports. Begin with [`serve`].
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,39 +15,32 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT};
+use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::conn_limit::ConnLimitError;
-use super::conn_table::{ConnEntry, ConnTable, RequestGuard};
-pub use super::conn_table::{RequestHandle, WriteGuard};
+use super::conn_limit::{ConnLimitError, ConnLimiter};
 use super::faults::FaultGate;
-use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
-use super::min_rate::{MinRateStream, RatePolicy};
+use super::handshake::{self, EstablishedConn, PortSecurity};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
-use super::{TcpListener, TrafficClass};
+pub use super::write_watch::WriteGuard;
+use super::write_watch::{Unflushed, WatchedStream};
+use super::{TcpListener, TcpStream, TrafficClass};
 use crate::auth::{KeyKind, PeerAuth};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
 pub struct ServeLimits {
-    /// Maximum open connections. A further connection evicts an idle one. If there is none, it is
-    /// closed, after an HTTP error if the port is unencrypted.
+    /// Maximum open connections; see [`ConnLimiter`]. A further one is closed, after an HTTP error if
+    /// the port is unencrypted.
     pub connections_max: usize,
-    /// Maximum open connections from one IP address. At most 7/8 of `connections_max` apply.
-    pub connections_per_client_max: usize,
     /// Buffer size of each connection in each direction.
     pub buffer_bytes: usize,
-    /// Timeout for reading the headers of a connection's first request.
-    pub header_read_max: Duration,
-    /// Timeout from a response until the headers of the next request are read.
+    /// Timeout from the handshake or a response until the headers of the next request are read.
     pub idle_max: Duration,
-    /// Minimum rate at which a client must read responses. Slower clients are disconnected.
-    pub min_write_rate: Option<RatePolicy>,
     /// How long to keep accepting connections after shutdown starts. During this time, connections
     /// close after one request.
     pub linger: Duration,
@@ -59,14 +51,14 @@ pub struct ServeLimits {
 impl ServeLimits {
     /// Returns the HTTP/1.1 settings. hyper follows RFC 9112, section 6.3: it rejects conflicting
     /// `Content-Length` values with 400, and prefers `Transfer-Encoding` to a length.
-    fn http(&self, anonymous: bool) -> http1::Builder {
+    fn http(&self, key: KeyKind) -> http1::Builder {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
             .header_read_timeout(self.idle_max)
             .max_header_size(limits::HEAD_BYTES_MAX)
             .max_headers(limits::HEADERS_MAX)
             .max_buf_size(self.buffer_bytes);
-        if anonymous {
+        if key != KeyKind::Cluster {
             http.header_read_timeout(limits::UNAUTHENTICATED_READ_TIMEOUT).keep_alive(false);
         }
         http
@@ -75,16 +67,10 @@ impl ServeLimits {
 
 /// Pause after a failed accept (for example without free file descriptors), to avoid a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// How many connections over the limit may be receiving an error response at once. Further
-/// connections wait in the accept queue.
+/// How many connections over the limit may be receiving an error response at once. Further ones get none.
 const REJECTIONS_MAX: usize = 64;
 /// Timeout for sending the error response on an excess connection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many rejections may take [`REJECTION_TIMEOUT`] at once. Clients that never close their
-/// connections would otherwise stop the accept loop.
-const SLOW_REJECTIONS_MAX: usize = REJECTIONS_MAX / 2;
-/// Timeout for all further rejections.
-const FAST_REJECTION_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The addresses and peer identity of an accepted connection.
 #[derive(Debug, Clone)]
@@ -94,16 +80,18 @@ pub struct ConnInfo {
     pub local: SocketAddr,
     /// On a Raft port: the kind of key with which the peer has connected.
     pub key: KeyKind,
+    /// Cancelling this closes the connection, and drops its request and its response.
+    pub disconnect: CancellationToken,
 }
 
-/// The connection of an authenticated peer. Each of its requests has this as an extension.
-#[derive(Clone)]
-pub struct PeerConn(Arc<ConnEntry>);
-
-impl PeerConn {
-    /// Exempts the connection from eviction. Call this once the peer is known to be a member.
-    pub fn protect(&self) {
-        self.0.protect();
+/// Returns the address of `client`, unless that is a source address which this machine uses for a
+/// connection to its own address `local`.
+pub fn remote_address(client: SocketAddr, local: SocketAddr) -> Option<IpAddr> {
+    let address = client.ip().to_canonical();
+    if address == local.ip().to_canonical() || address == Ipv4Addr::LOCALHOST {
+        None
+    } else {
+        Some(address)
     }
 }
 
@@ -126,13 +114,7 @@ pub async fn serve<F, S, B>(
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let slots = Arc::new(Semaphore::new(limits.connections_max + REJECTIONS_MAX));
-    let waiting_max = match &security {
-        PortSecurity::Clients(_) | PortSecurity::Peers(PeerAuth::Open) => usize::MAX,
-        PortSecurity::Peers(_) => limits::NON_MEMBER_CONNECTIONS_MAX,
-    };
-    let table =
-        ConnTable::new(limits.connections_max, limits.connections_per_client_max, waiting_max);
+    let limiter = ConnLimiter::new(limits.connections_max);
     let connections = TaskTracker::new();
     let class = match &security {
         PortSecurity::Clients(_) => TrafficClass::BestEffort,
@@ -140,101 +122,34 @@ pub async fn serve<F, S, B>(
         PortSecurity::Peers(_) => TrafficClass::Signalling,
     };
     let mut gated = GatedListener::new(listener, class, gate);
-    let closing = CancellationToken::new();
     let service_for = Arc::new(service_for);
-    let acceptor = Arc::new(Acceptor::new(security));
-    let serve_one = |AcceptedConn { stream, client, slot }| {
+    let port = Arc::new(Port {
+        security,
+        limits,
+        stop,
+        closing: CancellationToken::new(),
+        failed_handshakes: RejectionLog::default(),
+        rejections: Semaphore::new(REJECTIONS_MAX),
+    });
+    let serve_one = |AcceptedConn { stream, client }| {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        let admitted = table.admit(client.ip());
+        let Ok(local) = stream.local_addr() else { return };
+        let admitted = limiter.acquire(remote_address(client, local));
         let service_for = Arc::clone(&service_for);
-        let acceptor = Arc::clone(&acceptor);
-        let stop = stop.clone();
-        let closing = closing.clone();
-        let limits = limits.clone();
+        let port = Arc::clone(&port);
         let serving = async move {
-            let _slot = slot;
-            let entry = match admitted {
-                Ok(entry) => entry,
-                Err(limit) => {
-                    // An encrypted port closes silently: an error response would need an expensive
-                    // handshake.
-                    if acceptor.is_plain() {
-                        acceptor.reject(stream, client, limit).await;
-                    }
-                    return;
-                }
+            let _permit = match admitted {
+                Ok(permit) => permit,
+                Err(limit) => return port.reject(stream, client, limit).await,
             };
-            let Ok(local) = stream.local_addr() else { return };
-            if let Err(error) = super::limit_silence(&stream, acceptor.silence_max()) {
-                tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
-            }
-            let session = acceptor.handshake(stream, client, &entry, &closing).await;
-            let Some(EstablishedConn { mut stream, key }) = session else {
-                return;
-            };
-            let is_peer_port = matches!(acceptor.security, PortSecurity::Peers(_));
-            let anonymous = key != KeyKind::Cluster;
-            let inner = service_for(ConnInfo { addr: client, local, key });
-            let is_unused = Arc::new(AtomicBool::new(true));
-            let service = service_fn({
-                let entry = Arc::clone(&entry);
-                let is_unused = Arc::clone(&is_unused);
-                move |mut request: Request<Incoming>| {
-                    is_unused.store(false, Ordering::Relaxed);
-                    // A peer may be evicted even during its request, until the service protects it.
-                    let guard = (!is_peer_port).then(|| entry.begin_request());
-                    if !is_peer_port {
-                        request.extensions_mut().insert(RequestHandle(Arc::clone(&entry)));
-                    } else if !anonymous {
-                        request.extensions_mut().insert(PeerConn(Arc::clone(&entry)));
-                    }
-                    let stop = stop.clone();
-                    let entry = Arc::clone(&entry);
-                    inner.call(request).map_ok(move |mut response| {
-                        let write_guard = response.extensions_mut().remove();
-                        close_on_shutdown(response, &stop).map(|body| GuardedBody {
-                            body: Box::pin(body),
-                            entry,
-                            write_guard,
-                            _request: guard,
-                        })
-                    })
-                }
-            });
-            {
-                let policy = limits.min_write_rate.clone();
-                let io =
-                    TokioIo::new(MinRateStream::new(&mut stream, policy, || entry.on_flushed()));
-                let connection = limits.http(anonymous).serve_connection(io, service);
-                let mut connection = std::pin::pin!(connection);
-                let first_request_is_late = async {
-                    tokio::time::sleep(limits.header_read_max).await;
-                    if !is_unused.load(Ordering::Relaxed) {
-                        std::future::pending::<()>().await;
-                    }
-                };
-                let result = tokio::select! {
-                    biased;
-                    () = entry.evicted.cancelled() => Ok(()),
-                    result = connection.as_mut() => result,
-                    () = first_request_is_late => Ok(()),
-                    () = closing.cancelled() => {
-                        // Let the request in progress finish, then close.
-                        connection.as_mut().graceful_shutdown();
-                        match timeout(limits.drain_max, connection).await {
-                            Ok(result) => result,
-                            Err(_) => return,
-                        }
-                    }
-                };
-                if let Err(error) = result {
-                    tracing::trace!(%client, cause = %error, "connection ended");
-                }
-            }
-            // The first request may be on its way, and clients do not retry that one by themselves.
-            if entry.evicted.is_cancelled() && is_unused.load(Ordering::Relaxed) {
-                acceptor.reject(stream, client, ConnLimitError::PerClient).await;
+            let Some(conn) = port.handshake(stream, client).await else { return };
+            let disconnect = CancellationToken::new();
+            let info =
+                ConnInfo { addr: client, local, key: conn.key, disconnect: disconnect.clone() };
+            let served = disconnect.run_until_cancelled(port.serve_http(conn, service_for(info)));
+            if let Some(Err(error)) = served.await {
+                tracing::trace!(%client, cause = %error, "connection ended");
             }
         };
         #[cfg(feature = "simulation")]
@@ -244,35 +159,34 @@ pub async fn serve<F, S, B>(
         crate::sim::process::register_task(_task.abort_handle());
     };
     let lingering = async {
-        stop.cancelled().await;
-        tokio::time::sleep(limits.linger).await;
+        port.stop.cancelled().await;
+        tokio::time::sleep(port.limits.linger).await;
     };
     tokio::select! {
         () = lingering => {}
-        () = accept_all(&mut gated, &slots, &serve_one) => {}
+        () = accept_all(&mut gated, &serve_one) => {}
     }
-    gated.close(&slots).into_iter().for_each(&serve_one);
+    gated.close().into_iter().for_each(&serve_one);
     // Give the newly accepted connections time to read their requests. Closing a socket with unread
     // data sends a TCP reset.
-    tokio::time::sleep(limits.linger / 5).await;
-    closing.cancel();
+    tokio::time::sleep(port.limits.linger / 5).await;
+    port.closing.cancel();
     connections.close();
     connections.wait().await;
 }
 
-/// The body of a response, which keeps its request in progress.
+/// The body of a response, with the response's [`WriteGuard`].
 struct GuardedBody<B> {
     body: Pin<Box<B>>,
-    entry: Arc<ConnEntry>,
     write_guard: Option<WriteGuard>,
-    _request: Option<RequestGuard>,
+    unflushed: Unflushed,
 }
 
 impl<B> Drop for GuardedBody<B> {
     fn drop(&mut self) {
         // hyper drops a body as soon as it has queued the last chunk.
         if let Some(guard) = self.write_guard.take() {
-            self.entry.hold_until_flushed(guard);
+            self.unflushed.lock().push(guard);
         }
     }
 }
@@ -297,22 +211,62 @@ impl<B: Body> Body for GuardedBody<B> {
     }
 }
 
-/// Runs the handshake on incoming connections and logs failures, or rejects the connections.
-struct Acceptor {
+/// What the connections of one port share.
+struct Port {
     security: PortSecurity,
-    rejections: RejectionLog,
-    slow_rejections: Semaphore,
+    limits: ServeLimits,
+    /// Cancelled when the shutdown starts.
+    stop: CancellationToken,
+    /// Cancelled when the port no longer accepts connections.
+    closing: CancellationToken,
+    failed_handshakes: RejectionLog,
+    rejections: Semaphore,
 }
 
-impl Acceptor {
-    fn new(security: PortSecurity) -> Self {
-        let slow_rejections = Semaphore::new(SLOW_REJECTIONS_MAX);
-        Self { security, rejections: RejectionLog::default(), slow_rejections }
+impl Port {
+    /// Serves the requests of one connection, until it ends.
+    async fn serve_http<S, B>(&self, conn: EstablishedConn, inner: S) -> hyper::Result<()>
+    where
+        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        B: Body<Data = Bytes> + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let unflushed = Unflushed::default();
+        let stream = WatchedStream::new(conn.stream, RESPONSE_TIMEOUT, Arc::clone(&unflushed));
+        let stop = self.stop.clone();
+        let service = service_fn(move |request| {
+            let stop = stop.clone();
+            let unflushed = Arc::clone(&unflushed);
+            inner.call(request).map_ok(move |mut response| {
+                let write_guard = response.extensions_mut().remove();
+                close_on_shutdown(response, &stop).map(|body| GuardedBody {
+                    body: Box::pin(body),
+                    write_guard,
+                    unflushed,
+                })
+            })
+        });
+        let connection = self.limits.http(conn.key).serve_connection(TokioIo::new(stream), service);
+        let mut connection = std::pin::pin!(connection);
+        tokio::select! {
+            biased;
+            result = connection.as_mut() => result,
+            () = self.closing.cancelled() => {
+                // Let the request in progress finish, then close.
+                connection.as_mut().graceful_shutdown();
+                timeout(self.limits.drain_max, connection).await.unwrap_or(Ok(()))
+            }
+        }
     }
 
-    /// Responds to an excess connection with 503 or 429.
-    async fn reject(&self, stream: impl ReadWrite, client: SocketAddr, limit: ConnLimitError) {
+    /// Responds to an excess connection with 503 or 429. An encrypted port only closes it, because a
+    /// response would need an expensive handshake.
+    async fn reject(&self, stream: TcpStream, client: SocketAddr, limit: ConnLimitError) {
         tracing::debug!(%client, ?limit, "connection limit reached");
+        if !self.is_plain() {
+            return;
+        }
+        let Ok(_permit) = self.rejections.try_acquire() else { return };
         let (status, error) = match limit {
             ConnLimitError::Total => {
                 ("503 Service Unavailable", "all connections of this node are in use")
@@ -323,10 +277,9 @@ impl Acceptor {
         };
         let head = format!("{status}\r\nretry-after: 1\r\ncontent-type: application/json");
         let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
-        let permit = self.slow_rejections.try_acquire().ok();
-        let duration = if permit.is_some() { REJECTION_TIMEOUT } else { FAST_REJECTION_TIMEOUT };
         let bytes_max = self.security.discarded_bytes_max();
-        let _ = timeout(duration, handshake::respond(stream, &head, &body, bytes_max)).await;
+        let _ =
+            timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body, bytes_max)).await;
     }
 
     fn silence_max(&self) -> Duration {
@@ -342,25 +295,21 @@ impl Acceptor {
     }
 
     /// Returns the established session, or `None` if the handshake fails.
-    async fn handshake(
-        &self,
-        stream: super::TcpStream,
-        client: SocketAddr,
-        entry: &ConnEntry,
-        closing: &CancellationToken,
-    ) -> Option<EstablishedConn> {
+    async fn handshake(&self, stream: TcpStream, client: SocketAddr) -> Option<EstablishedConn> {
+        if let Err(error) = super::limit_silence(&stream, self.silence_max()) {
+            tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
+        }
         let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {
             biased;
             session = pending => session,
-            () = entry.evicted.cancelled() => return None,
-            () = closing.cancelled() => return None,
+            () = self.closing.cancelled() => return None,
         };
         let timed_out = || HandshakeError::Io(std::io::ErrorKind::TimedOut.into());
         match (session.unwrap_or_else(|_| Err(timed_out())), &self.security) {
             (Ok(session), _) => return Some(session),
             (Err(HandshakeError::Rejected(cause)), PortSecurity::Peers(_)) => {
-                self.rejections.log(client, &cause);
+                self.failed_handshakes.log(client, &cause);
             }
             // An early disconnect is usually a port scan or a health check, so do not warn.
             (Err(error), _) => tracing::debug!(%client, cause = %error, "handshake failed"),
@@ -373,13 +322,9 @@ impl Acceptor {
 ///
 /// # Cancel safety
 /// Safe: see [`accept`].
-async fn accept_all(
-    gated: &mut GatedListener,
-    slots: &Arc<Semaphore>,
-    serve_one: &impl Fn(AcceptedConn),
-) {
+async fn accept_all(gated: &mut GatedListener, serve_one: &impl Fn(AcceptedConn)) {
     loop {
-        match gated.accept(slots).await {
+        match gated.accept().await {
             Ok(accepted) => serve_one(accepted),
             Err(error) => {
                 tracing::warn!(cause = %error, "a connection could not be accepted");
@@ -400,10 +345,8 @@ fn close_on_shutdown<B>(mut response: Response<B>, stop: &CancellationToken) -> 
 
 /// A connection before its handshake.
 struct AcceptedConn {
-    stream: super::TcpStream,
+    stream: TcpStream,
     client: SocketAddr,
-    /// Counts towards the limit of open connections.
-    slot: tokio::sync::OwnedSemaphorePermit,
 }
 
 /// A listener that is closed while the injected fault [`FaultGate::refuse_connections`] lasts.
@@ -423,7 +366,7 @@ impl GatedListener {
 
     /// # Cancel safety
     /// Safe: see [`accept`].
-    async fn accept(&mut self, slots: &Arc<Semaphore>) -> std::io::Result<AcceptedConn> {
+    async fn accept(&mut self) -> std::io::Result<AcceptedConn> {
         loop {
             let refusing = self.gate.is_refusing();
             match (&self.listener, &self.addr) {
@@ -437,7 +380,7 @@ impl GatedListener {
             }
             let accepting = async {
                 match &self.listener {
-                    Some(listener) => accept(listener, self.class, slots).await,
+                    Some(listener) => accept(listener, self.class).await,
                     None => std::future::pending().await,
                 }
             };
@@ -451,44 +394,37 @@ impl GatedListener {
     /// Accepts and returns all queued connections, then closes the listener. The kernel would reset
     /// any connection left in the queue.
     #[cfg(not(feature = "simulation"))]
-    fn close(self, slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
+    fn close(self) -> Vec<AcceptedConn> {
         let Some(Ok(listener)) = self.listener.map(TcpListener::into_std) else {
             return Vec::new();
         };
         // Bypass tokio, which may not have been notified of the newest connections yet.
         let accept = || {
-            let slot = Arc::clone(slots).try_acquire_owned().ok()?;
             let (stream, client) = listener.accept().ok()?;
             stream.set_nodelay(true).and_then(|()| stream.set_nonblocking(true)).ok()?;
-            Some(AcceptedConn { stream: super::TcpStream::from_std(stream).ok()?, client, slot })
+            Some(AcceptedConn { stream: TcpStream::from_std(stream).ok()?, client })
         };
         std::iter::from_fn(accept).collect()
     }
 
     #[cfg(feature = "simulation")]
-    fn close(self, _slots: &Arc<Semaphore>) -> Vec<AcceptedConn> {
+    fn close(self) -> Vec<AcceptedConn> {
         Vec::new()
     }
 }
 
 /// # Cancel safety
 /// Safe: a connection stays in the backlog until this returns it.
-async fn accept(
-    listener: &TcpListener,
-    class: TrafficClass,
-    slots: &Arc<Semaphore>,
-) -> std::io::Result<AcceptedConn> {
-    let slot = Arc::clone(slots).acquire_owned().await.map_err(std::io::Error::other)?;
+async fn accept(listener: &TcpListener, class: TrafficClass) -> std::io::Result<AcceptedConn> {
     let (stream, client) = listener.accept().await?;
     stream.set_nodelay(true)?;
     class.mark_stream(&stream);
-    Ok(AcceptedConn { stream, client, slot })
+    Ok(AcceptedConn { stream, client })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::TcpStream;
 
     #[tokio::test]
     async fn write_guard_lasts_until_the_response_is_read_or_its_client_leaves() {
@@ -499,11 +435,8 @@ mod tests {
         const NEVER: Duration = Duration::from_hours(1);
         let limits = ServeLimits {
             connections_max: 8,
-            connections_per_client_max: 8,
             buffer_bytes: 1 << 16,
-            header_read_max: NEVER,
             idle_max: NEVER,
-            min_write_rate: None,
             linger: NEVER,
             drain_max: NEVER,
         };
@@ -549,7 +482,7 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut gated =
             GatedListener::new(listener, TrafficClass::Signalling, &FaultGate::default());
-        let stream = gated.accept(&Arc::new(Semaphore::new(1))).await.unwrap().stream;
+        let stream = gated.accept().await.unwrap().stream;
         assert_eq!(socket2::SockRef::from(&stream).tos_v4().unwrap() >> 2, 40);
     }
 
@@ -557,15 +490,13 @@ mod tests {
     async fn close_returns_the_backlog() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (mut gated, slots) = (
-            GatedListener::new(listener, TrafficClass::BestEffort, &FaultGate::default()),
-            Arc::new(Semaphore::new(8)),
-        );
-        let idle = timeout(Duration::ZERO, gated.accept(&slots)).await;
+        let mut gated =
+            GatedListener::new(listener, TrafficClass::BestEffort, &FaultGate::default());
+        let idle = timeout(Duration::ZERO, gated.accept()).await;
         assert!(idle.is_err());
         // Connect synchronously, so that tokio has no chance to poll the listener.
         let client = std::net::TcpStream::connect(addr).unwrap();
-        let backlog = gated.close(&slots);
+        let backlog = gated.close();
         assert_eq!(backlog.len(), 1);
         assert_eq!(backlog[0].client, client.local_addr().unwrap());
     }
@@ -574,12 +505,9 @@ mod tests {
     async fn fault_refuses_only_new_connections_until_restored() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (addr, gate) = (listener.local_addr().unwrap(), FaultGate::default());
-        let (mut gated, slots) = (
-            GatedListener::new(listener, TrafficClass::BestEffort, &gate),
-            Arc::new(Semaphore::new(8)),
-        );
+        let mut gated = GatedListener::new(listener, TrafficClass::BestEffort, &gate);
         let first = TcpStream::connect(addr).await.unwrap();
-        let accepted = gated.accept(&slots).await.unwrap().stream;
+        let accepted = gated.accept().await.unwrap().stream;
 
         gate.refuse_connections();
         let refusing = async {
@@ -588,7 +516,7 @@ mod tests {
             }
         };
         tokio::select! {
-            result = gated.accept(&slots) => panic!("accepted {:?}", result.map(|it| it.client)),
+            result = gated.accept() => panic!("accepted {:?}", result.map(|it| it.client)),
             () = refusing => {}
         }
         accepted.writable().await.unwrap();
@@ -604,7 +532,7 @@ mod tests {
             std::future::pending::<()>().await
         };
         tokio::select! {
-            result = gated.accept(&slots) => drop(result.unwrap()),
+            result = gated.accept() => drop(result.unwrap()),
             () = reconnect => {}
         }
     }

@@ -12,10 +12,9 @@ use stegcluster_api::record::Record;
 
 use super::body::Upload;
 use super::error::HttpError;
-use super::filters::{self, AdminRequest};
+use super::filters::AdminRequest;
 use super::forms::Binary;
-use super::{HttpResult, multipart, reply};
-use crate::service::WorkKind;
+use super::{HttpResult, reply};
 use crate::service::admin::AdminOp;
 
 /// Restores records from a backup.
@@ -33,8 +32,7 @@ use crate::service::admin::AdminOp;
     ),
 )]
 pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
-    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
-    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
+    let body = upload.read(&admin.service, RESTORE_BYTES_MAX as u64).await?;
     let lines = body.split(|byte| *byte == b'\n').enumerate();
     let lines = lines.filter(|(_, line)| !line.is_empty());
     let parse = |(number, line): (usize, &[u8])| {
@@ -60,8 +58,7 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
 )]
 pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
-    let mut permit = filters::admit(&admin.service, &upload, WorkKind::Other).await?;
-    let body = multipart::read_body(&upload, Some(&mut permit), RESTORE_BYTES_MAX as u64).await?;
+    let body = upload.read(&admin.service, RESTORE_BYTES_MAX as u64).await?;
     let request = serde_json::from_slice(&body).map_err(HttpError::invalid("body"))?;
     let keys = admin.service.restore_watermark_keys(&request).await?;
     let by = admin.by.as_ref().map(TokenName::as_str);

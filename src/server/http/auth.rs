@@ -7,10 +7,12 @@ use http::{Method, Uri, Version};
 use stegcluster_api::ident::TokenName;
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::access::{Principal, Role};
+use stegcluster_platform::net::serve::remote_address;
 
 use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::{ClientService, ServerState};
+use crate::scheduler::Requester;
 use crate::service::Clearance;
 
 /// What a node without tokens serves to another machine.
@@ -136,6 +138,15 @@ fn is_local(conn: &ClientService, head: &Parts) -> bool {
         && !origin::is_remote_page(&head.headers, &service.status())
 }
 
+/// Returns whose share of the node a request uses. Tokens do not matter for that.
+pub(super) fn requester(conn: &ClientService, head: &Parts) -> Requester {
+    if remote_address(conn.client, conn.server).is_none() && is_local(conn, head) {
+        Requester::Own
+    } else {
+        Requester::Visitor { connection: conn.disconnect.clone() }
+    }
+}
+
 /// Returns how much the response to an authorized request may reveal.
 pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
     let context = &conn.context;
@@ -160,7 +171,6 @@ pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
 ///
 /// # Errors
 /// - The token is missing, unknown, or lacks the required role.
-/// - The token is invalid, and its address has sent too many of those.
 /// - A private route or an admin route was requested from another machine.
 pub(super) fn authorize(
     conn: &ClientService,
@@ -181,10 +191,7 @@ pub(super) fn authorize(
     }
     match bearer(&head.headers)? {
         Some(token) => match context.access.authenticate(token) {
-            None => Err(match context.auth_limiter.record_failure(conn.client.ip()) {
-                Ok(()) => HttpError::UnknownToken,
-                Err(wait) => HttpError::AuthRateLimited { wait },
-            }),
+            None => Err(HttpError::UnknownToken),
             Some(Principal { role: has, .. }) if has < needed => {
                 Err(HttpError::InsufficientRole { has, needed })
             }
@@ -196,7 +203,7 @@ pub(super) fn authorize(
 }
 
 /// Returns the token from the header `Authorization: Bearer TOKEN` (RFC 6750, section 2.1).
-pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, HttpError> {
+fn bearer(headers: &HeaderMap) -> Result<Option<&str>, HttpError> {
     let Some(value) = headers.get(AUTHORIZATION) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.split_once(' ')) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(Some(token.trim())),

@@ -1,8 +1,6 @@
 //! Maps errors to HTTP statuses and error codes. All variants are matched without `_`, so that a
 //! new error cannot become a 500 by accident. Begin with [`respond`].
 
-use std::time::Duration;
-
 use http::StatusCode;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
@@ -18,11 +16,15 @@ use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 
 use super::reply::{self, Response};
+use crate::scheduler::SchedulerError;
 use crate::service::admin::AdminError;
 use crate::service::{NotReady, ProgramError, ServiceError};
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
+
+/// `Retry-After` of every 429 and 503, in seconds.
+const RETRY_AFTER_S: u64 = 1;
 
 /// The reader was requested from a build that lacks it.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -40,15 +42,12 @@ pub enum HttpError {
     /// The request is malformed. The message names the invalid part.
     #[error("{0}")]
     BadRequest(String),
-    #[error("the request body is larger than {} bytes", limits::BODY_BYTES_MAX)]
-    BodyTooLarge,
-    #[error(
-        "the request body did not arrive within {} s, or came at less than {} bytes in {} s",
-        limits::BODY_READ_TIMEOUT.as_secs(),
-        limits::BODY_MIN_RATE.bytes_min,
-        limits::BODY_MIN_RATE.window.as_secs()
-    )]
+    #[error("the request body is larger than {bytes_max} bytes")]
+    BodyTooLarge { bytes_max: u64 },
+    #[error("the request body did not arrive within {} s", limits::BODY_READ_TIMEOUT.as_secs())]
     BodyTooSlow,
+    #[error("the body was truncated")]
+    BodyTruncated,
     #[error("the path and query have more than {} bytes", limits::TARGET_BYTES_MAX)]
     TargetTooLong,
     /// Too many streams are open.
@@ -80,8 +79,6 @@ pub enum HttpError {
     NoToken { needed: Role },
     #[error("this node does not know this token")]
     UnknownToken,
-    #[error("too many wrong tokens came from this address; try again in {} s", wait.as_secs() + 1)]
-    AuthRateLimited { wait: Duration },
     #[error("this token has the role {has}; this route needs {needed}")]
     InsufficientRole { has: Role, needed: Role },
     #[error(
@@ -124,28 +121,16 @@ impl HttpError {
     }
 }
 
-/// Returns `Retry-After` in seconds. `queue` is the expected wait for a codec thread.
-fn retry_after_s(error: &HttpError, code: Code, queue: Duration) -> u64 {
-    let wait = match error {
-        HttpError::AuthRateLimited { wait } => *wait,
-        HttpError::Service(ServiceError::Admin(_)) => Duration::ZERO,
-        HttpError::Service(_) if code == Code::Busy => queue,
-        _ => Duration::ZERO,
-    };
-    (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).clamp(1, limits::RETRY_AFTER_S_MAX)
-}
-
 /// Returns the status and the error code.
 fn classify(error: &HttpError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
         HttpError::Service(error) => classify_service(error),
-        HttpError::BadRequest(_) => (S::BAD_REQUEST, Code::BadRequest),
-        HttpError::BodyTooLarge => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        HttpError::BadRequest(_) | HttpError::BodyTruncated => (S::BAD_REQUEST, Code::BadRequest),
+        HttpError::BodyTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout),
         HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge),
         HttpError::TooManyStreams(ConnLimitError::Total) => (S::SERVICE_UNAVAILABLE, Code::Busy),
-        HttpError::AuthRateLimited { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::NoAdminToken
         | HttpError::Private
@@ -176,12 +161,13 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
 fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ServiceError::QueueTimeout { .. } | ServiceError::Preempted => {
-            (S::SERVICE_UNAVAILABLE, Code::Busy)
-        }
-        ServiceError::MemoryLimit { .. } | ServiceError::TooSlow { .. } => {
-            (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
-        }
+        ServiceError::Scheduler(error) => match error {
+            SchedulerError::Busy { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
+            SchedulerError::TooLarge { .. } | SchedulerError::TooSlow { .. } => {
+                (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
+            }
+            SchedulerError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
+        },
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
             (S::NOT_FOUND, Code::NotFound)
@@ -311,9 +297,9 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
     }
 }
 
-/// Turns an error into a response, with details that help the client to act. `queue` is the
-/// expected wait for a codec thread, and `cluster` is this node's status.
-pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> Response {
+/// Turns an error into a response, with details that help the client to act. `cluster` is
+/// this node's status.
+pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
     let (status, code) = classify(error);
     if status == StatusCode::INTERNAL_SERVER_ERROR {
         tracing::error!(cause = %error, "a request failed");
@@ -341,7 +327,7 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
                 StegoError::SecretTooLarge { bytes, max_bytes }
                 | StegoError::RobustTooLarge { needed_bytes: bytes, available_bytes: max_bytes },
             )
-            | ServiceError::MemoryLimit { bytes, max_bytes },
+            | ServiceError::Scheduler(SchedulerError::TooLarge { bytes, max_bytes }),
         ) => {
             problem.needed_bytes = Some(*bytes);
             problem.available_bytes = Some(*max_bytes);
@@ -363,20 +349,22 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
         reply::header(&mut response, name, value);
     }
     if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-        reply::header(&mut response, "retry-after", retry_after_s(error, code, queue));
+        reply::header(&mut response, "retry-after", RETRY_AFTER_S);
     }
     response
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use http::header::RETRY_AFTER;
     use stegcluster_types::{Method, MethodCapacity};
 
     use super::*;
 
-    fn respond(error: &HttpError, queue: Duration) -> Response {
-        super::respond(error, queue, &ClusterStatus::default())
+    fn respond(error: &HttpError) -> Response {
+        super::respond(error, &ClusterStatus::default())
     }
 
     fn too_small() -> StegoError {
@@ -401,7 +389,7 @@ mod tests {
 
     /// Returns the status, and whether the response has `Retry-After`.
     fn status_and_retry(error: &HttpError) -> (u16, bool) {
-        let response = respond(error, Duration::ZERO);
+        let response = respond(error);
         (response.status().as_u16(), response.headers().contains_key(RETRY_AFTER))
     }
 
@@ -418,7 +406,7 @@ mod tests {
             (HttpError::NoSuchPath, 404, false),
             (HttpError::WrongMethod { allowed: "GET" }, 405, false),
             (HttpError::BodyTooSlow, 408, false),
-            (HttpError::BodyTooLarge, 413, false),
+            (HttpError::BodyTooLarge { bytes_max: 1 }, 413, false),
             (HttpError::TargetTooLong, 414, false),
             (HttpError::TooManyStreams(ConnLimitError::Total), 503, true),
             (HttpError::TooManyStreams(ConnLimitError::PerClient), 429, true),
@@ -436,10 +424,13 @@ mod tests {
         let id: stegcluster_api::ident::RecordId = "some".parse().unwrap();
         let waited = Duration::from_secs(8);
         for (error, status, retry) in [
-            (ServiceError::QueueTimeout { timeout: waited }, 503, true),
-            (ServiceError::MemoryLimit { bytes: 2, max_bytes: 1 }, 413, false),
-            (ServiceError::Preempted, 503, true),
-            (ServiceError::TooSlow { timeout: waited }, 413, false),
+            (SchedulerError::Busy { timeout: waited }.into(), 503, true),
+            (
+                ServiceError::Scheduler(SchedulerError::TooLarge { bytes: 2, max_bytes: 1 }),
+                413,
+                false,
+            ),
+            (SchedulerError::TooSlow { timeout: waited }.into(), 413, false),
             (StegoError::OutOfMemory.into(), 503, true),
             (WatermarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
             (WatermarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),
@@ -485,21 +476,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn retry_after_matches_the_queue() {
-        let busy = HttpError::Service(ServiceError::QueueTimeout { timeout: Duration::ZERO });
-        let after = |error: &HttpError, queue_s: f64| {
-            let response = respond(error, Duration::from_secs_f64(queue_s));
-            response.headers()[RETRY_AFTER].to_str().unwrap().to_owned()
-        };
-        let values = [0.0, 1.0, 1.2, 7.0, 1000.0].map(|queue_s| after(&busy, queue_s));
-        assert_eq!(values, ["1", "1", "2", "7", "30"]);
-        assert_eq!(after(&NotReady::Solo.into(), 7.0), "1");
-    }
-
     async fn problem(error: HttpError) -> Problem {
         use http_body_util::BodyExt;
-        let body = respond(&error, Duration::ZERO).into_body().collect().await.unwrap().to_bytes();
+        let body = respond(&error).into_body().collect().await.unwrap().to_bytes();
         serde_json::from_slice(&body).unwrap()
     }
 

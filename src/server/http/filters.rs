@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::limits::ADMIN_STREAMS_RESERVED;
+use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
@@ -20,17 +20,18 @@ use warp::{Filter, Rejection};
 use super::body::Upload;
 use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
-use super::multipart::{self, Fields, UNDECLARED_BYTES};
+use super::multipart::Fields;
 use super::{ClientService, HttpResult};
-use crate::service::{Clearance, Permit, Service, WorkKind};
+use crate::scheduler::Requester;
+use crate::service::Service;
 
 pub use warp::header::headers_cloned as headers;
 
 /// Largest JSON body, in bytes.
 const JSON_BYTES_MAX: u64 = 16 * 1024;
 
-/// The fields of a multipart form, and the reservation of their memory.
-pub type Form = (Fields, Permit);
+/// Extra bytes allowed for a form's part headers, boundaries and preamble.
+const FORM_OVERHEAD_BYTES: u64 = 64 * 1024;
 
 /// The headers of a request that writes a record.
 #[derive(IntoParams)]
@@ -91,16 +92,16 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
     connection().and(service()).and_then(check).boxed()
 }
 
-/// Acquires a permit for a streaming response. Rejects if too many streams are open. Operators
-/// have a reserve.
+/// Acquires a permit for a streaming response. Rejects if too many streams are open.
 pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
-    let acquire = |ClientService { context, client, .. }, service: Service| {
-        let is_operator = service.clearance() == Clearance::Operator;
-        let reserve = if is_operator { ADMIN_STREAMS_RESERVED } else { 0 };
-        let permit = context.streams.acquire(client.ip(), reserve);
-        or_reject(permit.map_err(HttpError::TooManyStreams))
+    let acquire = |ClientService { context, client, .. }, requester| {
+        let remote = match requester {
+            Requester::Own => None,
+            Requester::Visitor { .. } => Some(client.ip()),
+        };
+        or_reject(context.streams.acquire(remote).map_err(HttpError::TooManyStreams))
     };
-    connection().and(service()).and_then(acquire).boxed()
+    connection().and(warp::ext::get()).and_then(acquire).boxed()
 }
 
 /// Like [`warp::query()`], but the error names the invalid parameter.
@@ -140,7 +141,7 @@ pub fn upload() -> BoxedFilter<(Upload,)> {
     warp::ext::get().boxed()
 }
 
-/// Extracts a small JSON body. Bypasses admission control, so it works on an overloaded node.
+/// Extracts a small JSON body. It reserves no memory, so it works on an overloaded node.
 pub fn json<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
     upload().then(|upload| read_json(upload, None)).and_then(or_reject).boxed()
 }
@@ -151,7 +152,7 @@ pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedF
 }
 
 async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> HttpResult<T> {
-    let body = multipart::read_body(&upload, None, JSON_BYTES_MAX).await?;
+    let body = upload.read_small(JSON_BYTES_MAX).await?;
     match empty {
         Some(default) if body.is_empty() => Ok(default),
         _ => serde_json::from_slice(&body).map_err(HttpError::invalid("body")),
@@ -159,22 +160,16 @@ async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> Htt
 }
 
 /// Extracts a multipart form with the fields of `T`: see [`read_form`].
-pub fn form<T: ToSchema>() -> BoxedFilter<(Form,)> {
+pub fn form<T: ToSchema>() -> BoxedFilter<(Fields,)> {
     let known = field_names::<T>();
     let read = move |service, upload| read_form(service, upload, known.clone());
     service().and(upload()).then(read).and_then(or_reject).boxed()
 }
 
 /// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.
-pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Form> {
+pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Fields> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
-    let mut permit = admit(&service, &upload, WorkKind::Codec).await?;
+    let body = upload.read(&service, BODY_BYTES_MAX + FORM_OVERHEAD_BYTES).await?;
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    let reading = Fields::read(&upload, boundary, &mut permit, &known);
-    Ok((service.unless_evicted(reading).await??, permit))
-}
-
-/// Waits until the node has memory for the body.
-pub async fn admit(service: &Service, upload: &Upload, kind: WorkKind) -> HttpResult<Permit> {
-    Ok(service.admit(kind, upload.declared_bytes()?.unwrap_or(UNDECLARED_BYTES)).await?)
+    Fields::parse(body, &boundary, &known).await
 }

@@ -23,19 +23,19 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::body::Upload;
 use super::error::HttpError;
-use super::filters::{self, Form, WriteOptions};
+use super::filters::{self, WriteOptions};
 use super::forms::{
     self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, PixelDigestForm,
     TraceForm,
 };
-use super::multipart::{self, Fields};
+use super::multipart::Fields;
 use super::negotiation::{Representation, negotiate, vary};
 use super::records::ReadQuery;
 use super::reply::Response;
 use super::{HttpResult, reply};
 use crate::service::{
     Clearance, EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service,
-    ServiceError, TraceRequest, WorkKind,
+    ServiceError, TraceRequest,
 };
 
 /// The formats of a stego image, by media type.
@@ -166,7 +166,7 @@ pub async fn embed(
     service: Service,
     options: WriteOptions,
     headers: HeaderMap,
-    (mut fields, permit): Form,
+    mut fields: Fields,
 ) -> HttpResult {
     let WriteOptions { id, min_durability, test_run, by } = options;
     let representation = negotiate(&headers, &STEGO_FORMATS);
@@ -188,7 +188,7 @@ pub async fn embed(
         test_run,
         as_json,
     };
-    let embedded = service.embed(request, permit).await?;
+    let embedded = service.embed(request).await?;
     if !as_json {
         return Ok(vary(image_response(&service, embedded)));
     }
@@ -253,11 +253,10 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
         (status = 422),
     ),
 )]
-pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpResult {
-    let (mut fields, permit) = form;
+pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -> HttpResult {
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
-    let extracted = service.extract(image, passphrase, permit).await?;
+    let extracted = service.extract(image, passphrase).await?;
     let ExtractResult { secret, name, mime, warning, memory } = extracted;
     let warnings: Vec<Warning> = warning.iter().map(Warning::from).collect();
     let request_id: RecordId = clock::uuid_v7().into();
@@ -320,7 +319,7 @@ pub async fn mark(
     service: Service,
     options: WriteOptions,
     headers: HeaderMap,
-    (mut fields, permit): Form,
+    mut fields: Fields,
 ) -> HttpResult {
     let WriteOptions { id, test_run: None, by, .. } = options else {
         let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
@@ -340,7 +339,7 @@ pub async fn mark(
     };
     let request = MarkRequest { id, image, recipient, title, options, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =
-        service.mark(request, permit).await?;
+        service.mark(request).await?;
     let media_type = sniff_mime(&file);
     if as_json {
         let body = MarkResponse {
@@ -393,17 +392,15 @@ pub async fn mark(
     ),
 )]
 pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
-    let (image, originals, permit) = if upload.boundary().is_some() {
+    let (image, originals) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
-        let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
-        (fields.required("file")?, fields.files("original")?, permit)
+        let mut fields = filters::read_form(service.clone(), upload, known).await?;
+        (fields.required("file")?, fields.files("original")?)
     } else {
-        let mut permit = filters::admit(&service, &upload, WorkKind::Codec).await?;
-        let reading = multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX);
-        (service.unless_evicted(reading).await??, Vec::new(), permit)
+        (upload.read(&service, BODY_BYTES_MAX).await?, Vec::new())
     };
     let request = TraceRequest { image, originals, consistency: query.consistency };
-    Ok(reply::ok(&service.trace(request, permit).await?))
+    Ok(reply::ok(&service.trace(request).await?))
 }
 
 /// Traces an image, and returns the evidence as a self-contained web page.
@@ -418,13 +415,13 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
         (status = 422),
     ),
 )]
-pub async fn report(service: Service, query: ReadQuery, (mut fields, permit): Form) -> HttpResult {
+pub async fn report(service: Service, query: ReadQuery, mut fields: Fields) -> HttpResult {
     let name = fields.file_name("file").and_then(|name| Title::from_file_name(&name));
     let name = name.map_or_else(|| "an image".to_owned(), String::from);
     let image = fields.required("file")?;
     let originals = fields.files("original")?;
     let request = TraceRequest { image, originals, consistency: query.consistency };
-    let (page, memory) = service.report(request, name, permit).await?;
+    let (page, memory) = service.report(request, name).await?;
     let page = reply::with_guard(page.into(), memory);
     let mut response = reply::bytes(StatusCode::OK, "text/html; charset=utf-8", page);
     // The page has text from the client, so browsers must not show it under our origin.
@@ -438,8 +435,8 @@ pub async fn report(service: Service, query: ReadQuery, (mut fields, permit): Fo
     request_body(content = inline(PixelDigestForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The digest.", body = Digest)),
 )]
-pub async fn pixel_digest(service: Service, (mut fields, permit): Form) -> HttpResult {
-    Ok(reply::ok(&service.identify(fields.required("file")?, permit).await?))
+pub async fn pixel_digest(service: Service, mut fields: Fields) -> HttpResult {
+    Ok(reply::ok(&service.identify(fields.required("file")?).await?))
 }
 
 /// Returns the capacity of the default cover.
@@ -462,16 +459,16 @@ pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpRes
     request_body(content = inline(CapacityForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
-pub async fn capacity(service: Service, (mut fields, mut permit): Form) -> HttpResult {
+pub async fn capacity(service: Service, mut fields: Fields) -> HttpResult {
     let cover = fields.required("cover")?;
     let method = fields.parsed("method")?;
     let bits = fields.parsed("bits")?;
     let encrypted = fields.flag("encrypted")?.unwrap_or(false);
     let mut robust = None;
     if fields.flag("robust")?.unwrap_or(false) {
-        robust = Some(service.robust_capacity(cover.clone(), &mut permit).await?);
+        robust = Some(service.robust_capacity(cover.clone()).await?);
     }
-    let response = service.capacity(cover, method, bits, encrypted, permit).await?;
+    let response = service.capacity(cover, method, bits, encrypted).await?;
     Ok(reply::ok(&CapacityResponse { robust, ..response }))
 }
 
@@ -492,10 +489,10 @@ pub async fn capacity(service: Service, (mut fields, mut permit): Form) -> HttpR
             )),
     ),
 )]
-pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult {
+pub async fn compare(service: Service, mut fields: Fields) -> HttpResult {
     let image = fields.required("file")?;
     let cover = fields.file("cover")?;
-    let (changes, memory) = service.compare(cover, image, permit).await?;
+    let (changes, memory) = service.compare(cover, image).await?;
     let mismatch = "the image and the cover differ in size or channels";
     let changes = changes.ok_or_else(|| HttpError::BadRequest(mismatch.into()))?;
     let map = reply::with_guard(changes.map, memory);

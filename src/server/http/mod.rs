@@ -6,7 +6,6 @@
 mod admin;
 mod aliases;
 mod auth;
-mod auth_limit;
 mod body;
 mod cluster;
 pub(crate) mod dashboard;
@@ -25,7 +24,6 @@ mod program;
 mod recipients;
 mod records;
 mod reply;
-mod revocation;
 mod routes;
 mod test_runs;
 
@@ -34,30 +32,26 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 pub use auth::Exposure;
-use auth_limit::AuthLimiter;
-use body::{BodyLimits, Upload};
+use body::Upload;
 use bytes::Bytes;
 use error::HttpError;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
-use http::{Method, Request, Uri};
+use http::{Request, Uri};
 use hyper::body::{Body, Incoming};
 use origin::Origin;
 use reply::Response;
-use stegcluster_api::codec::BUSY_MS;
 use stegcluster_api::limits;
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::conn_limit::ConnLimiter;
 use stegcluster_platform::net::serve::ConnInfo;
-use stegcluster_platform::net::serve::RequestHandle;
+use tokio_util::sync::CancellationToken;
 use tower_service::Service as _;
 
-use crate::scheduler::fair_share::ClientId;
-use crate::service::{Clearance, Service};
+use crate::service::Service;
 
 /// The injected `pause` fault. While paused, all routes except admin, status and metrics respond
 /// with 503. Clones share their state.
@@ -95,15 +89,12 @@ struct ServerState {
     exposure: Exposure,
     /// Counts the open streams of each client.
     streams: ConnLimiter,
-    auth_limiter: AuthLimiter,
 }
 
 type HttpResult<T = Response> = Result<T, HttpError>;
 
 /// The metrics label for requests that match no route.
 const NO_ROUTE: &str = "other";
-/// The routes whose successful responses have the header [`BUSY_MS`].
-const CODEC_ROUTES: [&str; 4] = ["api_embed", "api_extract", "api_mark", "api_trace"];
 
 impl ServerState {
     /// Converts a handler's result to a response, logs the request and updates the metrics. `route`
@@ -114,14 +105,8 @@ impl ServerState {
         if let Err(HttpError::Service(error)) = &result {
             self.service.count_rejected(error);
         }
-        let mut response = result.unwrap_or_else(|error| {
-            error::respond(&error, self.service.estimated_wait(), &self.service.status())
-        });
-        if CODEC_ROUTES.contains(&route) && response.status().is_success() {
-            // A client that knows several nodes uses this to choose the least busy one.
-            let busy_ms = self.service.estimated_wait().as_millis() as u64;
-            response.headers_mut().insert(BUSY_MS, HeaderValue::from(busy_ms));
-        }
+        let response =
+            result.unwrap_or_else(|error| error::respond(&error, &self.service.status()));
         let elapsed = started.elapsed();
         metrics.http_request_seconds.with_label_values(&[route]).observe(elapsed.as_secs_f64());
         let status = response.status();
@@ -155,20 +140,11 @@ impl Drop for InFlightGuard<'_> {
 #[derive(Clone)]
 pub struct ClientService {
     context: Arc<ServerState>,
-    limits: BodyLimits,
     client: SocketAddr,
     /// This node's end of the connection.
     server: SocketAddr,
+    disconnect: CancellationToken,
 }
-
-/// Extra bytes allowed for a form's part headers, boundaries and preamble.
-const FORM_OVERHEAD_BYTES: u64 = 64 * 1024;
-
-const BODY_LIMITS: BodyLimits = BodyLimits {
-    bytes_max: limits::BODY_BYTES_MAX + FORM_OVERHEAD_BYTES,
-    discard_timeout: limits::BODY_DISCARD_TIMEOUT,
-    min_rate: limits::BODY_MIN_RATE,
-};
 
 impl ClientService {
     /// # Cancel safety
@@ -176,7 +152,6 @@ impl ClientService {
     async fn handle<B>(self, request: Request<B>) -> Response
     where
         B: Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         // Close the connection after a chunked request, to prevent request smuggling through a
         // proxy that used `Content-Length` instead (RFC 9112, section 6.1).
@@ -186,20 +161,11 @@ impl ClientService {
         if let Some(current) = aliases::current_uri(&head.uri) {
             head.uri = current;
         }
-        let upload = Upload::new(&head.headers, body, self.limits);
-        let handle = head.extensions.get::<RequestHandle>().cloned();
-        let is_public = head.method == Method::OPTIONS
-            || auth::required_role(&head.method, head.uri.path()).is_none();
+        let upload = Upload::new(&head.headers, body);
         let mut response = match too_long {
-            Some(error) => error::respond(&error, Duration::ZERO, &Default::default()),
+            Some(error) => error::respond(&error, &Default::default()),
             None => self.dispatch(head, upload.clone()).await,
         };
-        // Anybody can get these responses, and then stall the upload or leave the response unread.
-        if let Some(handle) = handle
-            && (is_public || response.status().is_client_error())
-        {
-            handle.allow_eviction();
-        }
         let headers = response.headers_mut();
         // Stop browsers from sniffing extracted data as HTML or script.
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -231,28 +197,18 @@ impl ClientService {
     async fn route(&self, mut head: Parts, upload: Upload) -> HttpResult {
         let token = auth::authorize(self, &head)?;
         let clearance = auth::clearance(self, &head);
-        let is_operator = clearance == Clearance::Operator;
-        let client = match ClientId::new(token.clone(), self.client.ip()) {
-            ClientId::Address(address) if is_operator => ClientId::Operator(address),
-            client => client,
-        };
-        head.extensions.insert(self.context.service.for_request(client, clearance));
-        if let Some(handle) = head.extensions.get::<RequestHandle>() {
-            handle.charge(token.as_ref(), is_operator);
-        }
+        let requester = auth::requester(self, &head);
+        head.extensions.insert(self.context.service.for_request(requester.clone(), clearance));
+        head.extensions.insert(requester);
         if let Some(name) = token {
             head.extensions.insert(name);
         }
-        let token = revocation::TokenWatch::new(&self.context.access, &head);
         head.extensions.insert(self.clone());
         // Pass the body as an extension: see `filters::upload`.
         head.extensions.insert(upload);
         let request = Request::from_parts(head, String::new());
-        let handler = async {
-            let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
-            response
-        };
-        token.run(handler).await
+        let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
+        Ok(response)
     }
 }
 
@@ -287,15 +243,14 @@ pub fn make_service(
     access: AccessControl,
     exposure: Exposure,
 ) -> impl Fn(ConnInfo) -> ClientService {
-    let streams = ConnLimiter::new(limits::STREAMS_MAX, limits::STREAMS_PER_ADDRESS_MAX);
-    let auth_limiter = AuthLimiter::default();
-    let state = ServerState { service, pause, access, exposure, streams, auth_limiter };
+    let streams = ConnLimiter::new(limits::STREAMS_MAX);
+    let state = ServerState { service, pause, access, exposure, streams };
     let context = Arc::new(state);
-    move |ConnInfo { addr, local, .. }| ClientService {
+    move |ConnInfo { addr, local, disconnect, .. }| ClientService {
         context: context.clone(),
-        limits: BODY_LIMITS,
         client: addr,
         server: local,
+        disconnect,
     }
 }
 

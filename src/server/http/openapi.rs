@@ -10,8 +10,6 @@ use itertools::Itertools as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stegcluster_api::cluster::TrafficReport;
-use stegcluster_api::codec::BUSY_MS;
-use stegcluster_api::limits::RETRY_AFTER_S_MAX;
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_cluster::observe::events::Event;
 use stegcluster_platform::auth::access::Role;
@@ -21,8 +19,8 @@ use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
 use super::forms::Binary;
 use super::{
-    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, program,
-    recipients, records, test_runs,
+    HttpResult, admin, auth, cluster, events, images, keys, origin, program, recipients, records,
+    test_runs,
 };
 use crate::service::Service;
 
@@ -70,8 +68,6 @@ const TOKEN: &str = "A token from the file given with `--tokens`. Without such a
     take the token in `admin.token` in the node's data directory. They and the routes with `x-private` \
     then serve only the node's own machine, unless it runs with `--open`. `x-role` is the role that a route \
     needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
-const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
-    with JSON. A client that knows several nodes can choose the least busy one.";
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -204,10 +200,6 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
     for (status, response) in entries(responses).filter(|(status, _)| *status != "200") {
         *response = json!({ "$ref": format!("#/components/responses/{status}") });
     }
-    if CODEC_ROUTES.contains(&path.replace("/api/v1/", "api_").as_str()) {
-        responses["200"]["headers"][BUSY_MS] =
-            json!({ "description": BUSY, "schema": { "type": "integer", "minimum": 0 } });
-    }
     describe_as_bytes(&mut responses["200"]);
     if method == Method::HEAD {
         responses["200"] = json!({ "description": "The headers of the same GET request." });
@@ -247,7 +239,7 @@ fn shared_responses() -> Value {
         (414, &[TooLarge], &too_long),
         (415, &[NotAnImage], "the file is not a readable image"),
         (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
-        (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),
+        (429, &[Busy], "too many streams or connections came from this client"),
         (500, &[Internal], "a bug, or a disk that cannot be read"),
         (
             503,
@@ -263,7 +255,7 @@ fn shared_responses() -> Value {
         response["content"]["application/json"]["schema"]["$ref"] =
             format!("#/components/schemas/{}", Problem::name()).into();
     }
-    let seconds = json!({ "type": "integer", "minimum": 1, "maximum": RETRY_AFTER_S_MAX });
+    let seconds = json!({ "type": "integer", "minimum": 1 });
     for (status, header, schema) in [
         ("401", "WWW-Authenticate", json!({ "type": "string", "const": CHALLENGE })),
         ("429", "Retry-After", seconds.clone()),

@@ -21,7 +21,7 @@ const ALLOWED_METHODS: &str = "GET, HEAD, POST";
 const MAX_AGE_S: &str = "600";
 /// Response headers that a page may read, besides the CORS-safelisted ones.
 const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-authenticate, \
-     x-busy-ms, x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
+     x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
      x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
      x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
 

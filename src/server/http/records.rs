@@ -85,9 +85,9 @@ pub async fn page(service: Service, query: PageQuery) -> HttpResult {
     if text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX) {
         return Err(HttpError::BadRequest(format!("q may have at most {SEARCH_BYTES_MAX} bytes")));
     }
-    let permit = service.page_permit().await?;
+    let memory = service.reserve_page().await?;
     let request = ListRequest { filter, text, after, limit, consistency: query.consistency };
-    Ok(reply::json_with_guard(reply::to_json(&service.records(request).await?), permit))
+    Ok(reply::json_with_guard(reply::to_json(&service.records(request).await?), memory))
 }
 
 /// Parses a query parameter. Unlike serde, names the parameter in the error.

@@ -32,11 +32,11 @@ fn parse_id(segment: &str) -> HttpResult<RecordId> {
     responses((status = 200, description = "The page.", body = TestRecordsResponse)),
 )]
 pub async fn test_records(run: String, service: Service, query: TestPageQuery) -> HttpResult {
-    let permit = service.page_permit().await?;
+    let memory = service.reserve_page().await?;
     let records = service.test_records(parse_id(&run)?, query.after).await?;
     let next = records.get(RECORDS_PAGE_MAX - 1).map(|last| last.id.clone());
     let records = records.into_iter().map(RecordView::from).collect();
-    Ok(reply::json_with_guard(reply::to_json(&TestRecordsResponse { records, next }), permit))
+    Ok(reply::json_with_guard(reply::to_json(&TestRecordsResponse { records, next }), memory))
 }
 
 /// Returns one record of a test run. The read is linearizable.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -17,7 +18,6 @@ use hyper::body::Frame;
 use serde_json::Value;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{RecordId, Term};
-use stegcluster_api::limits::CONCURRENT_PAGES_MAX;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::{Command, Outcome};
@@ -34,10 +34,10 @@ use warp::Filter;
 
 use super::openapi::description;
 use super::*;
-use crate::scheduler::pool::Pool;
+use crate::scheduler::Requester;
 use crate::service::admin::AdminHandle;
 use crate::service::testing::TestService;
-use crate::service::{RequestStats, ServiceDeps, WorkKind};
+use crate::service::{RequestStats, ServiceDeps};
 
 /// A ledger that acknowledges every record and stores none.
 struct NullLedger;
@@ -86,16 +86,15 @@ fn router_with_access(
         vec![NodeStatus { raft_id: Some(2), ..other }, NodeStatus { raft_id: Some(3), ..absent }];
     let status = ClusterStatus { node: Some(node.clone()), nodes, ..Default::default() };
     let status = Arc::new(status);
+    let rt = ClientRt::new(tokio::runtime::Handle::current());
     let service = Service::new(ServiceDeps {
         indexer: Default::default(),
-        rt: ClientRt::new(tokio::runtime::Handle::current()),
+        scheduler: crate::service::testing::scheduler(&rt, &metrics),
+        rt,
         node: node.clone(),
         ledger: Arc::new(NullLedger),
-        pool: Pool::new(1, 64 << 20, Arc::clone(&metrics), Default::default()),
         default_cover: Bytes::from_static(stegcluster_stego::default_cover()),
         covers: CoverCache::new(1024 * 1024),
-        body_bytes: 64 * 1024 * 1024,
-        queue_timeout: std::time::Duration::from_secs(60),
         metrics,
         stats: RequestStats::default(),
         status: watch::channel(status).1,
@@ -116,7 +115,7 @@ fn router_with_access(
 
 fn local_caller() -> ConnInfo {
     let addr = "127.0.0.1:5555".parse().unwrap();
-    ConnInfo { addr, local: addr, key: Default::default() }
+    ConnInfo { addr, local: addr, key: Default::default(), disconnect: Default::default() }
 }
 
 /// Returns the header with the admin token of [`default_access`].
@@ -649,13 +648,6 @@ impl Fixture {
         Self { node, server: server(local_caller()) }
     }
 
-    fn with_body_limit(bytes_max: u64) -> Self {
-        let mut fixture = Self::new();
-        fixture.server.limits =
-            BodyLimits { bytes_max, discard_timeout: Duration::from_secs(5), ..super::BODY_LIMITS };
-        fixture
-    }
-
     async fn send(&self, request: Request<BoxBody<Bytes, Infallible>>) -> TestResponse {
         let (parts, body) = self.server.clone().handle(request).await.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
@@ -1041,24 +1033,9 @@ async fn form_errors_name_the_field() {
 }
 
 #[tokio::test]
-async fn oversized_body_is_rejected_and_drained() {
-    let fixture = Fixture::with_body_limit(1000);
-    let (response, read_count, chunks) =
-        send_in_chunks(&fixture, &form(&[("file", &[7; 1500])])).await;
-    let problem = response.problem();
-    assert_eq!((problem.0, &*problem.1), (413, "too_large"), "{}", problem.2);
-    assert_eq!(read_count, chunks, "the body was drained");
-    assert_eq!(response.header(CONNECTION), "", "the connection stays open");
-    // The server discards only a limited amount of a rejected body.
-    let (response, read_count, chunks) =
-        send_in_chunks(&fixture, &form(&[("file", &[7; 5000])])).await;
-    assert_eq!((response.status(), response.header(CONNECTION)), (413, "close"));
-    assert!(read_count < chunks, "{read_count} of {chunks} chunks were read");
-}
-
-#[tokio::test]
 async fn body_with_an_oversized_part_header_is_drained() {
-    let body = format!("--{BOUNDARY}\r\nContent-Disposition: {}", "x".repeat(50_000));
+    let body =
+        format!("--{BOUNDARY}\r\nContent-Disposition: {}\r\n--{BOUNDARY}--", "x".repeat(50_000));
     let (response, read_count, chunks) = send_in_chunks(&Fixture::new(), body.as_bytes()).await;
     let problem = response.problem();
     assert_eq!((problem.0, response.header(CONNECTION)), (400, ""), "{}", problem.2);
@@ -1066,10 +1043,19 @@ async fn body_with_an_oversized_part_header_is_drained() {
     assert_eq!(read_count, chunks);
 }
 
-/// Sends `body` in chunks of 100 bytes. Returns the response, the number of chunks that were read,
+#[tokio::test]
+async fn oversized_body_is_rejected_and_drained() {
+    let (response, read_count, chunks) = send_in_chunks(&Fixture::new(), &vec![7; 33 << 20]).await;
+    let problem = response.problem();
+    assert_eq!((problem.0, &*problem.1), (413, "too_large"), "{}", problem.2);
+    assert_eq!(read_count, chunks, "the body was drained");
+    assert_eq!(response.header(CONNECTION), "", "the connection stays open");
+}
+
+/// Sends `body` in chunks, without a length. Returns the response, the number of chunks that were read,
 /// and the number of all chunks.
 async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize, usize) {
-    let chunks: Vec<Bytes> = body.chunks(100).map(Bytes::copy_from_slice).collect();
+    let chunks: Vec<Bytes> = body.chunks(4096).map(Bytes::copy_from_slice).collect();
     let count = chunks.len();
     let read_count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&read_count);
@@ -1087,7 +1073,7 @@ async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize,
 #[tokio::test]
 async fn only_uploads_wait_for_memory() {
     let fixture = Fixture::new();
-    let all = fixture.node.service.admit(WorkKind::Other, 64 << 20).await.unwrap();
+    let all = fixture.node.service.reserve_body(64 << 20).await.unwrap();
     let mut waiting = std::pin::pin!(fixture.form("/api/v1/embed", &[], &[("file", b"x")]));
     let timeout = Duration::from_millis(50);
     assert!(tokio::time::timeout(timeout, waiting.as_mut()).await.is_err(), "it did not wait");
@@ -1261,26 +1247,17 @@ async fn event_stream_starts_with_the_status_and_ends_on_shutdown() {
 async fn read_that_times_out_counts_as_rejected() {
     let fixture = Fixture::new();
     let service = &fixture.node.service;
-    let mut permits = Vec::new();
-    for host in 0..CONCURRENT_PAGES_MAX {
-        let client = crate::scheduler::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
-        permits.push(
-            service
-                .for_request(client, crate::service::Clearance::Operator)
-                .page_permit()
-                .await
-                .unwrap(),
-        );
-    }
+    let pages = &service.deps().scheduler.pages;
+    let _all = pages.reserve(&Requester::Own, pages.bytes()).await.unwrap();
     assert_eq!(fixture.get("/api/v1/records").await.status(), 503);
     let rejected = &service.deps().metrics.requests_rejected_total;
     assert_eq!(rejected.with_label_values(&["timeout"]).get(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn temporary_errors_are_503_with_retry_after() {
     let fixture = Fixture::new();
-    fixture.node.pool.shutdown();
+    let _all = fixture.node.service.reserve_body(64 << 20).await.unwrap();
     let response = fixture.form("/api/v1/embed", &[], &[("file", b"x")]).await;
     assert_eq!((response.status(), response.header(RETRY_AFTER)), (503, "1"));
     let metrics = &fixture.node.service.deps().metrics;

@@ -2,6 +2,7 @@
 //! jobs. Begin with [`run`].
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_cluster::ledger::index::{ImageIndex, Indexer};
@@ -10,7 +11,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_platform::rt::ClientRt;
 
-use crate::scheduler::pool::Pool;
+use crate::scheduler::Scheduler;
 
 /// New records are collected for this long, and then indexed together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -19,10 +20,10 @@ const MEMORY_SHARE_WARNED: f64 = 0.25;
 const WARNING: &str = "index memory";
 
 /// Indexes the records as `replica` applies them, on the blocking threads of `rt`.
-pub async fn run(indexer: Indexer, replica: Replica, pool: Pool, rt: ClientRt) {
+pub async fn run(indexer: Indexer, replica: Replica, scheduler: Arc<Scheduler>, rt: ClientRt) {
     let mut views = replica.views.subscribe();
     let ledger = Ledger::new(replica.store());
-    let job_bytes = pool.memory_bytes();
+    let job_bytes = scheduler.jobs.bytes();
     loop {
         let applied = views.borrow().applied;
         let index_bytes = match catch_up(&indexer, &ledger, &rt).await {
@@ -30,7 +31,7 @@ pub async fn run(indexer: Indexer, replica: Replica, pool: Pool, rt: ClientRt) {
             // A failed store stays failed until the node opens it again.
             Err(cause) => return tracing::warn!(%cause, "cannot update the index of images"),
         };
-        pool.set_memory_bytes(job_bytes.saturating_sub(index_bytes));
+        scheduler.jobs.shrink_to(job_bytes.saturating_sub(index_bytes));
         replica.metrics.image_index_bytes.set(index_bytes as i64);
         if index_bytes as f64 > MEMORY_SHARE_WARNED * job_bytes as f64 {
             let warning = "the ledger's index takes much of the memory for images, so this node may \

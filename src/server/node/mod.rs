@@ -48,7 +48,6 @@ use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
-use stegcluster_platform::net::min_rate::RatePolicy;
 use stegcluster_platform::net::serve::ServeLimits;
 use stegcluster_platform::net::{self, ListenError, ReservedPort, TcpListener};
 use stegcluster_platform::observe::warnings::Warnings;
@@ -57,9 +56,9 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
-use crate::scheduler::pool::Pool;
+use crate::scheduler::{Scheduler, SchedulerLimits};
 use crate::service::admin::AdminHandle;
-use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps, body_share};
+use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps};
 
 /// Capacity of the admin request queue. Further requests are rejected.
 const OPERATIONS_MAX: usize = 16;
@@ -278,7 +277,7 @@ struct Node {
     /// `None` for an isolated node.
     raft_listener: Option<TcpListener>,
     client_port: ReservedPort,
-    pool: Pool,
+    scheduler: Arc<Scheduler>,
     cover: Bytes,
     access: AccessControl,
     credentials: NodeCredentials,
@@ -337,10 +336,24 @@ impl Node {
         };
         let access = runtimes.client.blocking(opening).await?;
         let metrics = Arc::clone(&replica.metrics);
-        let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
-        let pool = Pool::new(config.settings.codec_threads, memory_bytes, metrics, backlog);
+        let limits = SchedulerLimits {
+            memory_bytes: config.request_bytes(),
+            threads: config.settings.codec_threads,
+            queue_timeout: Duration::from_secs(config.settings.queue_timeout_s),
+        };
+        let scheduler = Scheduler::start(limits, &runtimes.client, metrics, backlog)
+            .map_err(NodeError::Runtime)?;
         let runtimes = runtimes.clone();
-        Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
+        Ok(Self {
+            replica,
+            runtimes,
+            raft_listener,
+            client_port,
+            scheduler,
+            cover,
+            access,
+            credentials,
+        })
     }
 
     async fn run(
@@ -411,14 +424,13 @@ impl Node {
         let histories = histories::start(&mut routes, &self.replica);
         self.replica.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
-        let memory_pressure = self.pool.memory_pressure();
         let indexer = Indexer::default();
         client_rt.spawn_until_stop(
             "indexing",
             indexing::run(
                 indexer.clone(),
                 self.replica.clone(),
-                self.pool.clone(),
+                Arc::clone(&self.scheduler),
                 client_rt.clone(),
             ),
         );
@@ -427,11 +439,9 @@ impl Node {
             node: config.id.clone(),
             ledger: Arc::new(self.replica.ledger()),
             indexer,
-            pool: self.pool,
+            scheduler: self.scheduler,
             default_cover: self.cover,
             covers: CoverCache::new(config.settings.cover_cache_mib << 20),
-            body_bytes: body_share(config.request_bytes()),
-            queue_timeout: Duration::from_secs(config.settings.queue_timeout_s),
             metrics: self.replica.metrics,
             stats,
             status,
@@ -459,11 +469,8 @@ impl Node {
         });
         let clients = ServeLimits {
             connections_max: config.settings.connections_max.min(net::connection_budget()),
-            connections_per_client_max: config.settings.connections_per_client_max,
             buffer_bytes: limits::CLIENT_BUFFER_BYTES,
-            header_read_max: limits::HEADER_READ_TIMEOUT,
             idle_max: limits::CLIENT_IDLE_TIMEOUT,
-            min_write_rate: Some(RatePolicy { rate: limits::RESPONSE_MIN_RATE, memory_pressure }),
             linger: limits::LINGER,
             drain_max: limits::DRAIN_TIMEOUT,
         };

@@ -1,20 +1,18 @@
 //! Built-in images: the default cover, its enlargements, and the test dataset.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use bytes::Bytes;
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::synthetic;
 use stegcluster_stego::StegoError;
-use stegcluster_stego::cost::{self, JobCost};
 use stegcluster_types::Digest;
 
-use super::{Result, Service, ServiceError};
+use super::{Result, Service, ServiceError, cost};
 
 const DATASET_LEN: usize = 50;
-/// The cost of generating a test image.
-const DATASET_COST: JobCost = JobCost { work: 500_000, bytes: 0 };
+/// The memory for generating a test image.
+const DATASET_JOB_BYTES: u64 = 4 << 20;
 
 /// The test images, generated lazily. About 30 MB in total.
 static DATASET: [OnceLock<Bytes>; DATASET_LEN] = [const { OnceLock::new() }; DATASET_LEN];
@@ -36,12 +34,8 @@ impl Service {
     /// digest.
     ///
     /// # Errors
-    /// The pool rejected the job, or the cover cannot be read.
-    pub(super) async fn default_cover(
-        &self,
-        steps: u32,
-        timeout: Duration,
-    ) -> Result<(Bytes, Digest)> {
+    /// The scheduler rejected the job, or the cover cannot be read.
+    pub(super) async fn default_cover(&self, steps: u32) -> Result<(Bytes, Digest)> {
         let cover = self.deps().default_cover.clone();
         if steps == 0 {
             return Ok((cover, self.inner.default_cover_sha256));
@@ -58,7 +52,7 @@ impl Service {
             let file = stegcluster_stego::enlarge(&cover, steps)?;
             Ok::<_, StegoError>(EnlargedCover { sha256: Digest::sha256(&file), file })
         };
-        let enlarged = self.run_job(cost, timeout, move |_| cache.get_or_load(key, load)).await??;
+        let enlarged = self.run_job(cost, move |_| cache.get_or_load(key, load)).await??;
         Ok((enlarged.file.clone(), enlarged.sha256))
     }
 
@@ -71,7 +65,7 @@ impl Service {
     /// Returns the built-in image `index` as a PNG.
     ///
     /// # Errors
-    /// [`ServiceError::NoSuchImage`], or the pool rejected the job.
+    /// [`ServiceError::NoSuchImage`], or the scheduler rejected the job.
     pub async fn dataset(&self, index: &str) -> Result<Bytes> {
         let missing = || ServiceError::NoSuchImage {
             index: index.chars().take(20).collect(),
@@ -84,7 +78,7 @@ impl Service {
         }
         // Concurrent requests may both generate the image. The results are identical.
         let job = move |_| synthetic::dataset(number);
-        let output = self.run_job(DATASET_COST, self.deps().queue_timeout, job).await?;
+        let output = self.run_job(DATASET_JOB_BYTES, job).await?;
         let image = output.ok_or_else(missing)?;
         Ok(slot.get_or_init(|| image).clone())
     }

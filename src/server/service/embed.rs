@@ -2,7 +2,6 @@
 //! no record.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use stegcluster_api::codec::Consistency;
@@ -18,10 +17,9 @@ use stegcluster_stego::{
 };
 use stegcluster_types::{Digest, Method, OutputFormat};
 
-use super::response_memory::{response_bytes, with_response};
 use super::seed::{EmbedIdentity, Seed};
-use super::{Clearance, Permit, Result, Service, ServiceError, WorkKind};
-use crate::scheduler::pool::Reservation;
+use super::{Clearance, Result, Service, ServiceError, cost};
+use crate::scheduler::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
 /// async runtime for larger ones.
@@ -79,8 +77,6 @@ struct EmbedOutput {
 struct EmbedInput {
     request: EmbedRequest,
     choice: CoverChoice,
-    /// The memory that the request's body takes.
-    body_bytes: u64,
 }
 
 /// The selected cover and embedding parameters.
@@ -98,21 +94,17 @@ impl Service {
     /// is submitted; after that, the commit continues in the background.
     ///
     /// # Errors
-    /// A codec or pool error means that nothing was committed. After a ledger error the outcome is
+    /// A codec or scheduler error means that nothing was committed. After a ledger error the outcome is
     /// unknown, and a retry with the same id is safe.
-    pub async fn embed(&self, request: EmbedRequest, mut permit: Permit) -> Result<EmbedResult> {
+    pub async fn embed(&self, request: EmbedRequest) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let secret_bytes = request.secret.len() as u64;
-        let as_json = request.as_json;
         let identity =
             EmbedIdentity { id, by: request.by.clone(), test_run: request.test_run.clone() };
         let seed = self.new_seed(&identity).await?;
-        let choice = self.choose_cover(&request, permit.timeout()).await?;
-        let input = Arc::new(EmbedInput { request, choice, body_bytes: permit.bytes() });
-        let mut output = self.run_embed(&input, seed.clone(), &mut permit).await?;
-        // Admit the next request while this one waits for the commit. `output.memory` covers the
-        // body from here on.
-        drop(permit);
+        let choice = self.choose_cover(&request).await?;
+        let input = Arc::new(EmbedInput { request, choice });
+        let mut output = self.run_embed(&input, seed.clone()).await?;
         // The exact sizes of the secret and of the image would confirm a guess of the secret.
         let record = Record {
             method: output.outcome.stego.method,
@@ -145,9 +137,7 @@ impl Service {
         if let Some(risk) = self.cover_risk(&input, &id).await {
             output.outcome.stego.add_cover_risk(risk);
         }
-        drop(input);
-        let EmbedOutput { outcome, mut memory } = output;
-        memory.shrink(response_bytes(outcome.stego.file.len() as u64, as_json));
+        let EmbedOutput { outcome, memory } = output;
         Ok(EmbedResult { id, receipt, outcome, memory })
     }
 
@@ -189,10 +179,9 @@ impl Service {
         if seeds.is_empty() {
             return Err(conflict);
         }
-        let mut permit = self.admit(WorkKind::Codec, input.body_bytes).await?;
         drop(rejected);
         for seed in seeds {
-            let output = self.run_embed(input, seed, &mut permit).await?;
+            let output = self.run_embed(input, seed).await?;
             if describes(record, input, &output) {
                 return Ok(output);
             }
@@ -214,7 +203,7 @@ impl Service {
 
     /// Returns the client's cover, or the default cover enlarged to fit the secret. A robust secret
     /// gains nothing from that.
-    async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
+    async fn choose_cover(&self, request: &EmbedRequest) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
         let format = request.format;
@@ -233,7 +222,7 @@ impl Service {
             };
             let CoverFit { steps, method, bits } =
                 self.offload_if_large(self.deps().default_cover.len(), fit).await?;
-            let (cover, sha256) = self.default_cover(steps, timeout).await?;
+            let (cover, sha256) = self.default_cover(steps).await?;
 
             return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
         };
@@ -259,33 +248,35 @@ impl Service {
     }
 
     /// Embeds the secret on a codec thread.
-    async fn run_embed(
-        &self,
-        input: &Arc<EmbedInput>,
-        seed: Seed,
-        permit: &mut Permit,
-    ) -> Result<EmbedOutput> {
+    async fn run_embed(&self, input: &Arc<EmbedInput>, seed: Seed) -> Result<EmbedOutput> {
         let EmbedRequest { robust, as_json, .. } = input.request;
         let options = JobOptions { robust };
         let params = input.params(None, &seed);
         let mut probed = None;
         let info = match self.inner.codec.cached_cover(&params, options) {
             Some(info) => info,
-            None => *probed.insert(self.probe(input.choice.cover.clone(), permit).await?).info(),
+            None => *probed.insert(self.probe(input.choice.cover.clone()).await?).info(),
         };
         let planned = Codec::plan(&params, options, &info)?;
-        let cost = with_response(planned.cost, &info, as_json);
+        let cost = if robust {
+            cost::robust(&info)
+        } else {
+            cost::embed(
+                &info,
+                planned.method,
+                params.secret.len() as u64,
+                params.passphrase.is_some(),
+            )
+        };
         let codec = Arc::clone(&self.inner.codec);
         let input = Arc::clone(input);
         let job = move |mut memory: Reservation| {
             let outcome = codec.run(planned, &input.params(probed.as_ref(), &seed))?;
             drop(probed);
-            memory.shrink(
-                response_bytes(outcome.stego.file.len() as u64, as_json) + input.body_bytes,
-            );
+            memory.shrink(cost::response(outcome.stego.file.len() as u64, as_json));
             Ok(EmbedOutput { outcome, memory })
         };
-        let output = self.run_job(cost, permit.timeout(), job).await;
+        let output = self.run_job(cost, job).await;
         self.update_cache_metrics();
         output?
     }

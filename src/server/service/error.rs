@@ -1,7 +1,6 @@
 //! Service errors. Each variant is a situation that a client can act on.
 
 use std::io;
-use std::time::Duration;
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{InvalidRecord, KeyId};
@@ -15,14 +14,10 @@ use stegcluster_types::Digest;
 use stegcluster_watermark::WatermarkError;
 
 use super::admin::AdminError;
-use crate::scheduler::admission::AdmissionError;
+use crate::scheduler::SchedulerError;
 
 /// The result of a service operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
-
-fn mib(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 20)
-}
 
 /// Why a node does not offer its binary.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -53,27 +48,8 @@ impl From<io::Error> for ProgramError {
 /// Why an operation failed. `http::error` maps each variant to a status.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ServiceError {
-    /// The node was busy with other requests. This request had no effect.
-    #[error("this node was busy for {} s; try again, or use another node", timeout.as_secs())]
-    QueueTimeout { timeout: Duration },
-    /// The request held what another client was waiting for. It had no effect.
-    #[error(
-        "this node stopped the request, because another client was waiting for its share; try \
-         again later, or raise memory_mib"
-    )]
-    Preempted,
-    /// A job exceeded its deadline. Another node would not do better.
-    #[error(
-        "the work on this file exceeded its limit of {} s; do not send it again, but scale it down \
-         or convert it", timeout.as_secs()
-    )]
-    TooSlow { timeout: Duration },
-    /// The request needs more memory than one request may use on this node.
-    #[error(
-        "this request needs about {} MiB of memory, and this node allows {} MiB; send a smaller \
-         image, or raise memory_mib", mib(*bytes), mib(*max_bytes)
-    )]
-    MemoryLimit { bytes: u64, max_bytes: u64 },
+    #[error(transparent)]
+    Scheduler(#[from] SchedulerError),
     #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
     IdempotencyConflict { id: RecordId },
     #[error(
@@ -125,15 +101,4 @@ pub enum ServiceError {
     Stopping,
     #[error("internal error: the request panicked; see this node's log")]
     Panicked,
-}
-
-impl From<AdmissionError> for ServiceError {
-    fn from(error: AdmissionError) -> Self {
-        match error {
-            AdmissionError::QueueTimeout { timeout } => Self::QueueTimeout { timeout },
-            AdmissionError::MemoryLimit { bytes, max_bytes } => {
-                Self::MemoryLimit { bytes, max_bytes }
-            }
-        }
-    }
 }

@@ -19,17 +19,15 @@ use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
-use stegcluster_watermark::cost::{self, JobCost};
 use stegcluster_watermark::{
-    CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
+    CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
 };
 
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
-use super::response_memory::{response_bytes, with_response};
 use super::upload::InspectedImage;
-use super::{Permit, Result, Service, ServiceError};
-use crate::scheduler::pool::Reservation;
+use super::{Result, Service, ServiceError, cost};
+use crate::scheduler::{Reservation, SchedulerError};
 
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
     and nobody can trace this copy. For copies that you send out, run `stegcluster serve --init`, or add --data-dir";
@@ -89,16 +87,6 @@ enum Ancestry {
     NotSearched(ServiceError),
 }
 
-/// Why a job made no copy.
-#[derive(Debug, thiserror::Error)]
-enum CopyError {
-    #[error(transparent)]
-    Watermark(#[from] WatermarkError),
-    /// The job relied on the cache, and has too little memory to load the image.
-    #[error("the image was evicted from the cache")]
-    Evicted,
-}
-
 /// What a codec thread needs to make one copy.
 struct CopyJob {
     input: WatermarkInput,
@@ -113,18 +101,18 @@ impl Service {
     /// stored.
     ///
     /// # Errors
-    /// A codec or pool error means that no record was committed. After a ledger error the outcome
+    /// A codec or scheduler error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
-    pub async fn mark(&self, request: MarkRequest, mut permit: Permit) -> Result<MarkResult> {
+    pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let key = self.active_watermark_key().await?;
-        let upload = Arc::new(self.inspect(image, &mut permit).await?);
-        let pixel_digest = self.pixel_digest(&upload, &permit).await?;
+        let upload = Arc::new(self.inspect(image).await?);
+        let pixel_digest = self.pixel_digest(&upload).await?;
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
-        let (ancestry, output) = self.find_parents_and_copy(&input, key, &index, &permit).await?;
+        let (ancestry, output) = self.find_parents_and_copy(&input, key, &index).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let format = self.read(Consistency::Stale, |ledger| ledger.format()).await?;
         let pixel_digest =
@@ -146,8 +134,7 @@ impl Service {
         if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {
             // The id has an earlier record. The new copy has none, and must not leave the node.
             drop((copy, memory));
-            WatermarkOutput { copy, memory, .. } =
-                self.repeat_copy(&receipt.record, input, &permit).await?;
+            WatermarkOutput { copy, memory, .. } = self.repeat_copy(&receipt.record, input).await?;
         }
         let MarkedCopy { file, robustness, checks, warnings } = copy;
         let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
@@ -166,18 +153,17 @@ impl Service {
         input: &WatermarkInput,
         key: WatermarkKey,
         index: &Arc<LedgerCopies>,
-        permit: &Permit,
     ) -> Result<(Ancestry, WatermarkOutput)> {
         let sha256 = input.upload.sha256;
         let copies = Arc::clone(index);
         let ancestry = match self.blocking(move || copies.recorded_parents(sha256)).await? {
             Some(parents) => Ancestry::Known(parents),
-            None => match self.search_and_copy(input, &key, index, permit).await? {
+            None => match self.search_and_copy(input, &key, index).await? {
                 Some((parents, output)) => return Ok((Ancestry::Known(parents), output)),
-                None => self.search_parents(&input.upload, index, permit).await?,
+                None => self.search_parents(&input.upload, index).await?,
             },
         };
-        Ok((ancestry, self.make_copy(input, &key, permit).await?))
+        Ok((ancestry, self.make_copy(input, &key).await?))
     }
 
     /// Does [`Self::search_parents`] and [`Self::make_copy`] in one job, which decodes the upload
@@ -187,16 +173,15 @@ impl Service {
         input: &WatermarkInput,
         key: &WatermarkKey,
         index: &Arc<LedgerCopies>,
-        permit: &Permit,
     ) -> Result<Option<(Vec<Parent>, WatermarkOutput)>> {
         let info = input.upload.file.info();
         // Of a JPEG, the search reads only the luma, and the copy needs all coefficients.
         if info.is_jpeg || self.is_host_cached(input, key) {
             return Ok(None);
         }
-        let search_cost = cost::trace(info, &[], index.keys() as u64);
-        let copy_cost = input.cost(false);
-        let cost = cost::search_and_copy(info, search_cost, copy_cost);
+        let copy_cost = input.cost();
+        // The decoded image stays in memory during the search.
+        let cost = copy_cost.max(info.raster_bytes + cost::trace(info, &[]));
         let upload = Arc::clone(&input.upload);
         let options = input.copy_options();
         let index = Arc::clone(index);
@@ -207,14 +192,14 @@ impl Service {
             let parents = index.parents_in(&suspect, upload.sha256)?;
             drop(suspect);
             let source = decoded.open()?;
-            memory.shrink(copy_cost.bytes);
+            memory.shrink(copy_cost);
             let load = |embedder: &Embedder| HostImage::from_file(source, options, embedder);
             Ok(Some((parents, copy_job.run(load, memory)?)))
         };
-        let result = self.run_job(cost, permit.timeout(), job).await;
+        let result = self.run_job(cost, job).await;
         self.update_cache_metrics();
         match result {
-            Err(ServiceError::MemoryLimit { .. }) => Ok(None),
+            Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => Ok(None),
             result => result?,
         }
     }
@@ -224,16 +209,17 @@ impl Service {
         &self,
         upload: &Arc<InspectedImage>,
         index: &Arc<LedgerCopies>,
-        permit: &Permit,
     ) -> Result<Ancestry> {
-        let cost = cost::trace(upload.file.info(), &[], index.keys() as u64);
+        let cost = cost::trace(upload.file.info(), &[]);
         let upload = Arc::clone(upload);
         let index = Arc::clone(index);
         let search = move |_: Reservation| {
             index.parents_in(&SuspectImage::without_colours(upload.file.open()?)?, upload.sha256)
         };
-        match self.run_job(cost, permit.timeout(), search).await {
-            Err(error @ ServiceError::MemoryLimit { .. }) => Ok(Ancestry::NotSearched(error)),
+        match self.run_job(cost, search).await {
+            Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {
+                Ok(Ancestry::NotSearched(error))
+            }
             result => Ok(Ancestry::Known(result??)),
         }
     }
@@ -284,12 +270,7 @@ impl Service {
 
     /// Reproduces the file of `record`, with its watermark id and key, if `input` is a retry of the
     /// request that made it.
-    async fn repeat_copy(
-        &self,
-        record: &Record,
-        input: WatermarkInput,
-        permit: &Permit,
-    ) -> Result<WatermarkOutput> {
+    async fn repeat_copy(&self, record: &Record, input: WatermarkInput) -> Result<WatermarkOutput> {
         let conflict = || ServiceError::IdempotencyConflict { id: record.id.clone() };
         let is_retry = |mark: &&Watermark| {
             record.cover_sha256 == input.upload.sha256
@@ -301,7 +282,7 @@ impl Service {
         // Only a node that lags can lack the key.
         let key = key.ok_or(SubmitError::NotReady)?;
         let input = WatermarkInput { mark_id: mark.id, ..input };
-        let output = self.make_copy(&input, &key, permit).await?;
+        let output = self.make_copy(&input, &key).await?;
         if output.sha256 == record.stego_sha256 { Ok(output) } else { Err(conflict()) }
     }
 
@@ -310,29 +291,15 @@ impl Service {
         &self,
         input: &WatermarkInput,
         key: &WatermarkKey,
-        permit: &Permit,
     ) -> Result<WatermarkOutput> {
-        let mut is_cached = self.is_host_cached(input, key);
-        loop {
-            let upload = Arc::clone(&input.upload);
-            let options = input.copy_options();
-            let load = move |embedder: &Embedder| {
-                if is_cached {
-                    return Err(CopyError::Evicted);
-                }
-                let source = upload.file.open().map_err(WatermarkError::from)?;
-                Ok(HostImage::from_file(source, options, embedder)?)
-            };
-            let copy_job = self.copy_job(input, key);
-            let job = move |memory: Reservation| copy_job.run(load, memory);
-            let output = self.run_job(input.cost(is_cached), permit.timeout(), job).await;
-            self.update_cache_metrics();
-            match output? {
-                Ok(output) => return Ok(output),
-                Err(CopyError::Watermark(error)) => return Err(error.into()),
-                Err(CopyError::Evicted) => is_cached = false,
-            }
-        }
+        let upload = Arc::clone(&input.upload);
+        let options = input.copy_options();
+        let load =
+            move |embedder: &Embedder| HostImage::from_file(upload.file.open()?, options, embedder);
+        let copy_job = self.copy_job(input, key);
+        let output = self.run_job(input.cost(), move |memory| copy_job.run(load, memory)).await;
+        self.update_cache_metrics();
+        Ok(output??)
     }
 
     fn is_host_cached(&self, input: &WatermarkInput, key: &WatermarkKey) -> bool {
@@ -351,11 +318,11 @@ impl Service {
 
 impl CopyJob {
     /// Makes the copy. Calls `load` if the prepared image is not in the cache.
-    fn run<E: From<WatermarkError>>(
+    fn run(
         self,
-        load: impl FnOnce(&Embedder) -> Result<HostImage, E>,
+        load: impl FnOnce(&Embedder) -> Result<HostImage, WatermarkError>,
         memory: Reservation,
-    ) -> Result<WatermarkOutput, E> {
+    ) -> Result<WatermarkOutput, WatermarkError> {
         let Self { input, key, codec, covers } = self;
         let embedder = codec.embedder(&key);
         let host = covers.get_or_load(input.cache_key(&key), || load(embedder))?;
@@ -378,10 +345,9 @@ impl WatermarkInput {
         Digest::sha256_parts([&self.upload.sha256.0[..], key.as_bytes(), &variant])
     }
 
-    /// Estimates the copy and its response. `is_cached` is true if the prepared image is cached.
-    fn cost(&self, is_cached: bool) -> JobCost {
-        let info = self.upload.file.info();
-        with_response(cost::mark(info, &self.copy_options(), is_cached), info, self.as_json)
+    /// Estimates the memory for the copy and its response.
+    fn cost(&self) -> u64 {
+        cost::mark(self.upload.file.info(), self.copy_options().keeps_jpeg())
     }
 
     /// Describes `copy` for its record, and releases the memory that the response does not need.
@@ -392,7 +358,7 @@ impl WatermarkInput {
         copy: MarkedCopy,
         mut memory: Reservation,
     ) -> WatermarkOutput {
-        memory.shrink(response_bytes(copy.file.len() as u64, self.as_json));
+        memory.shrink(cost::response(copy.file.len() as u64, self.as_json));
         let mark = Watermark {
             id: self.mark_id,
             recipient: Some(self.recipient),
@@ -418,8 +384,8 @@ mod tests {
     use stegcluster_cluster::ledger::Command;
     use stegcluster_types::CopyFormat;
 
+    use super::super::TraceRequest;
     use super::super::testing::TestService;
-    use super::super::{TraceRequest, WorkKind};
     use super::*;
 
     async fn mark(
@@ -471,8 +437,7 @@ mod tests {
     }
 
     async fn send(fixture: &TestService, request: MarkRequest) -> Result<MarkResult> {
-        let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
-        fixture.service.mark(request, permit).await
+        fixture.service.mark(request).await
     }
 
     #[tokio::test]
@@ -512,14 +477,13 @@ mod tests {
         };
         let fixture = TestService::new();
         let trace = async |copy: &MarkResult, original: Bytes| {
-            let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
             let consistency = Consistency::Linearizable;
             let request = TraceRequest {
                 image: rated(&copy.file, 0),
                 originals: vec![original],
                 consistency,
             };
-            fixture.service.trace(request, permit).await
+            fixture.service.trace(request).await
         };
         let photo = stegcluster_stego::default_cover();
         let old = mark(&fixture, "a", &rated(photo, 1), "anna").await.unwrap();
@@ -567,10 +531,9 @@ mod tests {
         assert!(marked_twice.warnings[0].message.contains("the copy for press"));
 
         let trace = async |image: &Bytes| {
-            let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
             let consistency = Consistency::Linearizable;
             let request = TraceRequest { image: image.clone(), originals: Vec::new(), consistency };
-            fixture.service.trace(request, permit).await.unwrap()
+            fixture.service.trace(request).await.unwrap()
         };
         assert_eq!(trace(&legal.file).await.matched, MatchKind::Exact);
         // Change the file's digest, but not its pixels.

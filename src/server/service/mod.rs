@@ -1,13 +1,14 @@
 //! The client operations: embed, extract, mark, trace and ledger access. Each is a method of
 //! [`Service`].
 //!
-//! This layer is independent of HTTP and Raft. Image processing runs on the [`Pool`], records go
+//! This layer is independent of HTTP and Raft. Image processing waits in the [`Scheduler`], records go
 //! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
 mod backup;
 mod codecs;
 mod copies;
+mod cost;
 mod covers;
 mod embed;
 mod erasure;
@@ -20,7 +21,6 @@ mod mark;
 mod program;
 mod recipients;
 mod records;
-mod response_memory;
 mod seed;
 mod stats;
 mod status;
@@ -34,9 +34,9 @@ mod upload;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 pub use self::embed::{EmbedRequest, EmbedResult};
@@ -47,9 +47,6 @@ pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
 pub use self::status::NotReady;
 pub use self::trace::TraceRequest;
-pub use crate::scheduler::admission::{Permit, WorkKind, body_share};
-pub use crate::scheduler::pages::PagePermit;
-use crate::scheduler::pages::PageSlots;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
@@ -60,24 +57,23 @@ use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::observe::traffic::TrafficCounters;
 use stegcluster_cluster::submit::LedgerAccess;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::cost::JobCost;
 use stegcluster_platform::auth::Keyring;
 use stegcluster_platform::observe::activity::ActivityFlag;
 use stegcluster_platform::rt::ClientRt;
-use stegcluster_stego::{Codec, cost};
+use stegcluster_stego::Codec;
 use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::codecs::WatermarkCodecs;
-use crate::scheduler::admission::{AdmissionController, Requester};
-use crate::scheduler::fair_share::{ClientId, Ticket};
-use crate::scheduler::pool::{Pool, PoolError, Reservation};
+use crate::scheduler::{Requester, Reservation, Scheduler, SchedulerError};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Capacity of the digest cache.
 const DIGESTS_MAX: usize = 8;
 const PIXEL_DIGESTS_MAX: usize = 1024;
+/// The memory of the largest page of the ledger.
+const PAGE_BYTES: u64 = 1 << 20;
 
 /// The dependencies of a [`Service`], assembled by `node`.
 pub struct ServiceDeps {
@@ -88,15 +84,11 @@ pub struct ServiceDeps {
     pub ledger: Arc<dyn LedgerAccess>,
     /// Has the index of that ledger's images.
     pub indexer: Indexer,
-    pub pool: Pool,
+    pub scheduler: Arc<Scheduler>,
     /// The cover for requests without one.
     pub default_cover: Bytes,
     /// The cover cache, which embeds and watermarks share.
     pub covers: CoverCache,
-    /// Memory for the bodies of all requests together. The pool has its own memory.
-    pub body_bytes: u64,
-    /// How long a request may queue before it fails with [`ServiceError::QueueTimeout`].
-    pub queue_timeout: Duration,
     pub metrics: Arc<Metrics>,
     /// Request rate and latency. Written by `http`, and read by `node` for the status.
     pub stats: RequestStats,
@@ -141,6 +133,9 @@ pub struct Service {
     /// See [`Service::for_request`].
     requester: Requester,
     clearance: Clearance,
+    /// The memory of the request's body. Work on another thread holds it too, because that work keeps the
+    /// body after the client has left.
+    body: Arc<Mutex<Option<Reservation>>>,
 }
 
 struct ServiceState {
@@ -150,8 +145,6 @@ struct ServiceState {
     pixel_digests: quick_cache::sync::Cache<Digest, Digest>,
     /// Held while a name is being erased.
     erasing: tokio::sync::Mutex<()>,
-    admission: Arc<AdmissionController>,
-    pages: PageSlots,
     /// Recently received images and their digests. The key is the length of the file.
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
@@ -164,8 +157,6 @@ impl Service {
         let inner = ServiceState {
             pixel_digests: quick_cache::sync::Cache::new(PIXEL_DIGESTS_MAX),
             default_cover_sha256: Digest::sha256(&deps.default_cover),
-            admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
-            pages: PageSlots::new(),
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),
@@ -174,15 +165,15 @@ impl Service {
         };
         Self {
             inner: Arc::new(inner),
-            requester: Requester::default(),
+            requester: Requester::Own,
+            body: Arc::default(),
             clearance: Clearance::Visitor,
         }
     }
 
-    /// Returns the service for one request. Its slots, memory and jobs count for `client`.
-    pub fn for_request(&self, client: ClientId, clearance: Clearance) -> Self {
-        let requester = Requester { client, ..Requester::default() };
-        Self { inner: Arc::clone(&self.inner), requester, clearance }
+    /// Returns the service for one request.
+    pub fn for_request(&self, requester: Requester, clearance: Clearance) -> Self {
+        Self { inner: Arc::clone(&self.inner), requester, clearance, body: Arc::default() }
     }
 
     /// Returns how much the response to this request may reveal.
@@ -190,88 +181,55 @@ impl Service {
         self.clearance
     }
 
-    /// Runs `work`, but drops it if this request must give its memory to another client. Use it for
-    /// each long wait between [`Self::admit`] and the submission of a record.
+    /// Waits until there are `bytes` of memory for the request's body.
     ///
     /// # Errors
-    /// [`ServiceError::Preempted`]
-    pub async fn unless_evicted<T>(&self, work: impl Future<Output = T>) -> Result<T> {
-        self.requester.evicted.run_until_cancelled(work).await.ok_or(ServiceError::Preempted)
+    /// The node is busy, or has too little memory.
+    pub async fn reserve_body(&self, bytes: u64) -> Result<Reservation> {
+        Ok(self.deps().scheduler.bodies.reserve(&self.requester, bytes).await?)
     }
 
-    /// Waits until a request with a body of `bytes` may start. Call this before reading the body,
-    /// and keep the permit as long as the body is in memory.
-    ///
-    /// # Errors
-    /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
-    pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
-        Ok(self.inner.admission.admit(self.requester.clone(), kind, bytes).await?)
+    /// Keeps the `memory` of the request's body until the request and its work have ended.
+    pub fn keep_body(&self, memory: Reservation) {
+        *self.body.lock() = Some(memory);
     }
 
     /// Returns the memory of all request bodies, rounded up to whole MiB. The exact number would
     /// reveal the size of an embedded file.
     pub fn held_bytes(&self) -> u64 {
-        self.inner.admission.reserved_bytes().next_multiple_of(1 << 20)
+        self.deps().scheduler.bodies.reserved_bytes().next_multiple_of(1 << 20)
     }
 
-    /// Waits until this request may read a page of the ledger. Keep the permit until the page is
-    /// sent. A page takes up to a megabyte, so the number of pages in memory is limited.
+    /// Waits until there is memory for a page of the ledger. Keep it until the page is sent.
     ///
     /// # Errors
-    /// [`ServiceError::QueueTimeout`]
-    pub async fn page_permit(&self) -> Result<PagePermit> {
-        let timeout = self.deps().queue_timeout;
-        let is_operator = self.clearance == Clearance::Operator;
-        let waiting = self.inner.pages.acquire(&self.requester.client, is_operator);
-        let permit = tokio::time::timeout(timeout, waiting).await;
-        permit
-            .map_err(|_| ServiceError::QueueTimeout { timeout })?
-            .map_err(|_| ServiceError::Stopping)
-    }
-
-    /// Estimates how long a new large job would wait for a codec thread.
-    pub fn estimated_wait(&self) -> Duration {
-        self.deps().pool.estimated_wait()
+    /// The node is busy.
+    pub async fn reserve_page(&self) -> Result<Reservation> {
+        Ok(self.deps().scheduler.pages.reserve(&self.requester, PAGE_BYTES).await?)
     }
 
     /// Updates the rejection metric if `error` is a queue timeout or an exceeded memory limit.
     pub fn count_rejected(&self, error: &ServiceError) {
         let reason = match error {
-            ServiceError::QueueTimeout { .. } => "timeout",
-            ServiceError::MemoryLimit { .. } => "size",
+            ServiceError::Scheduler(SchedulerError::Busy { .. }) => "timeout",
+            ServiceError::Scheduler(SchedulerError::TooLarge { .. }) => "size",
             _ => return,
         };
         self.deps().metrics.requests_rejected_total.with_label_values(&[reason]).inc();
     }
 
-    /// Runs `job` on a codec thread, once a thread and the needed memory are free.
+    /// Runs `job` on a codec thread, once a thread and `bytes` of memory are free.
     async fn run_job<T: Send + 'static>(
         &self,
-        cost: JobCost,
-        timeout: Duration,
+        bytes: u64,
         job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T> {
-        let client = self.requester.client.clone();
-        // The other half of the timeout is left for a preempted job to end.
-        let ticket = Ticket { client, timeout, grace: self.deps().queue_timeout / 2 };
-        let slot = self.requester.hold_slot();
-        let job = move |reservation| {
-            let _slot = slot;
-            job(reservation)
+        let body = Arc::clone(&self.body);
+        let job = move |memory| {
+            let _body = body;
+            job(memory)
         };
-        let result = self.unless_evicted(self.deps().pool.run(cost, ticket, job)).await?;
-        result.map_err(|error| match error {
-            PoolError::TooSlow { timeout } => ServiceError::TooSlow { timeout },
-            PoolError::Preempted => ServiceError::Preempted,
-            PoolError::TimedOut => {
-                ServiceError::QueueTimeout { timeout: self.deps().queue_timeout }
-            }
-            PoolError::TooLarge { max_bytes } => {
-                ServiceError::MemoryLimit { bytes: cost.bytes, max_bytes }
-            }
-            PoolError::Panicked => ServiceError::Panicked,
-            PoolError::Stopped => ServiceError::Stopping,
-        })
+        Ok(self.deps().scheduler.run(&self.requester, bytes, job).await?)
     }
 
     /// Runs `job` inline for a small file, otherwise on a blocking thread. Even parsing a header
@@ -306,22 +264,21 @@ impl Service {
     /// Returns a cover's maximum and safe capacity with each method.
     ///
     /// # Errors
-    /// The pool rejected the job, or the image cannot be read.
+    /// The scheduler rejected the job, or the image cannot be read.
     pub async fn capacity(
         &self,
         cover: Bytes,
         method: Option<Method>,
         bits: Option<u8>,
         encrypted: bool,
-        mut permit: Permit,
     ) -> Result<CapacityResponse> {
         let is_public = self.is_built_in(&cover, self.digest(&cover).await);
-        let cover = self.probe(cover, &mut permit).await?;
+        let cover = self.probe(cover).await?;
         let cost = cost::capacity(cover.info());
         let job = move |_| {
             stegcluster_stego::safe_capacity_of_file(cover.open()?, method, bits, encrypted)
         };
-        let mut response = self.run_job(cost, permit.timeout(), job).await??;
+        let mut response = self.run_job(cost, job).await??;
         if is_public {
             stegcluster_stego::report_public_cover(&mut response);
         }
@@ -331,16 +288,12 @@ impl Service {
     /// Tests how large a robust secret in `cover` may be.
     ///
     /// # Errors
-    /// The pool rejected the job, or the image cannot be read.
-    pub async fn robust_capacity(
-        &self,
-        cover: Bytes,
-        permit: &mut Permit,
-    ) -> Result<RobustCapacity> {
-        let cover = self.probe(cover, permit).await?;
-        let cost = cost::robust_capacity(cover.info());
+    /// The scheduler rejected the job, or the image cannot be read.
+    pub async fn robust_capacity(&self, cover: Bytes) -> Result<RobustCapacity> {
+        let cover = self.probe(cover).await?;
+        let cost = cost::robust(cover.info());
         let job = move |_| stegcluster_stego::robust_capacity(cover.open()?);
-        Ok(self.run_job(cost, permit.timeout(), job).await??)
+        Ok(self.run_job(cost, job).await??)
     }
 
     /// Like [`Self::robust_capacity`], for the default cover.
@@ -348,8 +301,7 @@ impl Service {
     /// # Errors
     /// The node is busy.
     pub async fn default_robust_capacity(&self) -> Result<RobustCapacity> {
-        let mut permit = self.admit(WorkKind::Codec, 0).await?;
-        self.robust_capacity(self.deps().default_cover.clone(), &mut permit).await
+        self.robust_capacity(self.deps().default_cover.clone()).await
     }
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.
@@ -369,9 +321,9 @@ impl Service {
 
     /// Runs `job` on a blocking thread, for slow work such as encoding megabytes as base64.
     pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let slot = self.requester.hold_slot();
+        let body = Arc::clone(&self.body);
         let job = move || {
-            let _slot = slot;
+            let _body = body;
             job()
         };
         self.deps().rt.blocking(job).await

@@ -1,30 +1,21 @@
 //! Parses a list of recipients on a codec thread, because a hostile list takes long.
 
 use bytes::Bytes;
-use stegcluster_api::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
-use stegcluster_imaging::cost::{BASE_WORK, JobCost};
+use stegcluster_api::recipients::{ListError, RecipientList};
 
-use super::{Permit, Result, Service};
+use super::{Result, Service, cost};
+use crate::scheduler::Reservation;
 
 impl Service {
-    /// Returns the result of [`RecipientList::parse`].
+    /// Returns the result of [`RecipientList::parse`], and the memory for the response.
     ///
     /// # Errors
     /// The node is too busy.
     pub async fn recipients(
         &self,
         list: Bytes,
-        permit: Permit,
-    ) -> Result<Result<RecipientList, ListError>> {
-        let cost = parsing_cost(list.len());
-        self.run_job(cost, permit.timeout(), move |_| RecipientList::parse(&list, &[])).await
+    ) -> Result<(Result<RecipientList, ListError>, Reservation)> {
+        let cost = cost::recipients(list.len());
+        self.run_job(cost, move |memory| (RecipientList::parse(&list, &[]), memory)).await
     }
-}
-
-/// Estimates the parsing of a list of recipients.
-fn parsing_cost(list_bytes: usize) -> JobCost {
-    /// A line of two bytes becomes an entry with a string of its own, in vectors that double.
-    const BYTES_PER_BYTE: u64 = 96;
-    let bytes = list_bytes.min(LIST_BYTES_MAX) as u64;
-    JobCost { bytes: BYTES_PER_BYTE * bytes, work: BASE_WORK + 16 * bytes }
 }

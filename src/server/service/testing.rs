@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
-use crate::scheduler::pool::Pool;
+use crate::scheduler::{Scheduler, SchedulerLimits};
 
 /// How long the status of a [`TestService`] is current.
 pub(crate) const STATUS_LIFETIME: Duration = Duration::from_secs(3600);
@@ -121,7 +121,6 @@ pub(crate) struct TestService {
     /// Keeps the admin channel open.
     _operations: mpsc::Receiver<AdminJob>,
     pub(crate) rt: ClientRt,
-    pub(crate) pool: Pool,
 }
 
 impl TestService {
@@ -133,7 +132,6 @@ impl TestService {
     pub(crate) fn with_ledger(ledger: MemoryLedger) -> Self {
         let ledger = Arc::new(ledger);
         let metrics = Arc::new(Metrics::new());
-        let pool = Pool::new(1, 192 * 1024 * 1024, Arc::clone(&metrics), Default::default());
         let rt = ClientRt::new(tokio::runtime::Handle::current());
         let node: stegcluster_api::ident::NodeName = "n1".parse().unwrap();
         let (status, status_rx) = watch::channel(Arc::new(ClusterStatus {
@@ -146,11 +144,9 @@ impl TestService {
             node: node.clone(),
             ledger: ledger.clone(),
             indexer: Default::default(),
-            pool: pool.clone(),
+            scheduler: scheduler(&rt, &metrics),
             default_cover: default_cover(),
             covers: CoverCache::new(64 * 1024 * 1024),
-            body_bytes: 64 * 1024 * 1024,
-            queue_timeout: Duration::from_secs(60),
             metrics,
             stats: RequestStats::default(),
             status: status_rx,
@@ -166,7 +162,7 @@ impl TestService {
             secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
             has_tls: false,
         });
-        Self { service, ledger, status, _operations: operations, rt, pool }
+        Self { service, ledger, status, _operations: operations, rt }
     }
 
     /// Publishes a status with this leader. `None` means no quorum.
@@ -182,6 +178,13 @@ impl TestService {
             status.leader_address = leader.map(|_| "127.0.0.1:9999".into());
         });
     }
+}
+
+/// Returns a scheduler with 64 MiB for bodies, and 192 MiB for jobs.
+pub(crate) fn scheduler(rt: &ClientRt, metrics: &Arc<Metrics>) -> Arc<Scheduler> {
+    let queue_timeout = Duration::from_secs(60);
+    let limits = SchedulerLimits { memory_bytes: 256 << 20, threads: 1, queue_timeout };
+    Scheduler::start(limits, rt, Arc::clone(metrics), Default::default()).unwrap()
 }
 
 /// Returns a small cover, to keep the tests fast.

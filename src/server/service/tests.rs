@@ -19,12 +19,8 @@ use tokio::sync::Semaphore;
 
 use super::Clearance;
 use super::testing::{MemoryLedger, TestService};
-use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
-use crate::scheduler::fair_share::ClientId;
-
-async fn admit(service: &Service) -> Permit {
-    service.admit(WorkKind::Codec, 0).await.unwrap()
-}
+use super::{EmbedRequest, ServiceError};
+use crate::scheduler::Requester;
 
 fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
     EmbedRequest {
@@ -55,7 +51,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
     let service = &fixture.service;
     let mut with_passphrase = request(None, b"attack at dawn");
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
-    let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
+    let embedded = service.embed(with_passphrase).await.unwrap();
     let record = embedded.receipt.unwrap().record;
     assert_eq!(record.durability, Durability::Quorum);
     let png = embedded.outcome.stego.file.clone();
@@ -63,26 +59,24 @@ async fn embed_is_recorded_and_can_be_extracted() {
     assert_eq!(fixture.ledger.records(), std::slice::from_ref(&record));
 
     let passphrase = Passphrase::new("open".into()).unwrap();
-    let permit = admit(service).await;
-    let extracted = service.extract(png.clone(), Some(passphrase), permit).await.unwrap();
+    let extracted = service.extract(png.clone(), Some(passphrase)).await.unwrap();
     assert_eq!(extracted.secret, "attack at dawn");
-    let wrong = service.extract(png.clone(), None, admit(service).await).await;
+    let wrong = service.extract(png.clone(), None).await;
     assert!(matches!(wrong, Err(ServiceError::Stego(StegoError::NoPayload))));
 
-    let permit = admit(service).await;
-    let traced = service.trace(blind(png), permit).await.unwrap();
+    let traced = service.trace(blind(png)).await.unwrap();
     assert_eq!((traced.matched, traced.records), (MatchKind::Exact, vec![record.into()]));
 }
 
 #[tokio::test]
 async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
     let fixture = TestService::new();
-    let service = &fixture.service.for_request(ClientId::Node, Clearance::Reader);
+    let service = &fixture.service.for_request(Requester::Own, Clearance::Reader);
     let warnings = async |id, cover: &Bytes| {
         let passphrase = Some(Passphrase::new("open".into()).unwrap());
         let cover = Some(cover.clone());
         let request = EmbedRequest { cover, passphrase, method: None, ..request(Some(id), b"x") };
-        service.embed(request, admit(service).await).await.unwrap().outcome.stego.warnings
+        service.embed(request).await.unwrap().outcome.stego.warnings
     };
     // A trailing byte makes it another file than the default cover.
     let own = Bytes::from([PHOTO, &[0]].concat());
@@ -92,7 +86,7 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
 
     let public = service.dataset("0").await.unwrap();
     assert!(warnings("third", &public).await.contains(&EmbedWarning::Risk(Risk::PUBLIC_COVER)));
-    let uploaded = service.capacity(public, None, None, true, admit(service).await).await;
+    let uploaded = service.capacity(public, None, None, true).await;
     for response in [uploaded, service.default_capacity(None, None, true).await] {
         let row = &response.unwrap().methods[0];
         assert_eq!(row.no_safe_size, Some(Risk::PUBLIC_COVER.to_string()));
@@ -102,13 +96,13 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
 #[tokio::test]
 async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     let fixture = TestService::new();
-    let service = &fixture.service.for_request(ClientId::Node, Clearance::Reader);
+    let service = &fixture.service.for_request(Requester::Own, Clearance::Reader);
     let passphrase = || Passphrase::new("five random words are better".into()).ok();
     let embed = async |secret| {
         let request = request(Some("one"), secret);
         let request =
             EmbedRequest { robust: true, method: None, passphrase: passphrase(), ..request };
-        service.embed(request, admit(service).await).await
+        service.embed(request).await
     };
     let first = embed(b"attack at dawn").await.unwrap();
     assert_eq!(first.receipt.as_ref().unwrap().record.method, Method::Jpeg);
@@ -124,10 +118,9 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     let cover = Some(first.outcome.stego.file.clone());
     let again =
         EmbedRequest { cover, method: None, passphrase: passphrase(), ..request(None, b"x") };
-    let warnings = service.embed(again, admit(service).await).await.unwrap().outcome.stego.warnings;
+    let warnings = service.embed(again).await.unwrap().outcome.stego.warnings;
     assert!(warnings.contains(&EmbedWarning::Risk(Risk::OverwrittenSecret)), "{warnings:?}");
-    let extracted =
-        service.extract(first.outcome.stego.file, passphrase(), admit(service).await).await;
+    let extracted = service.extract(first.outcome.stego.file, passphrase()).await;
     assert_eq!(extracted.unwrap().secret, "attack at dawn");
 }
 
@@ -135,8 +128,7 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
 async fn the_same_id_gives_one_record_and_the_same_image() {
     let fixture = TestService::new();
     let service = &fixture.service;
-    let embed =
-        async |secret| service.embed(request(Some("key-1"), secret), admit(service).await).await;
+    let embed = async |secret| service.embed(request(Some("key-1"), secret)).await;
     let first = embed(b"secret").await.unwrap();
     let again = embed(b"secret").await.unwrap();
     let [first_receipt, again_receipt] = [&first, &again].map(|it| it.receipt.as_ref().unwrap());
@@ -158,12 +150,21 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
 }
 
 #[tokio::test]
+async fn secret_that_inflates_far_is_extracted_with_more_memory() {
+    let service = &TestService::new().service;
+    let secret = Bytes::from(vec![7; 5 << 20]);
+    let embed =
+        EmbedRequest { secret: secret.clone(), cover: Some(PHOTO.into()), ..request(None, b"") };
+    let image = service.embed(embed).await.unwrap().outcome.stego.file;
+    assert!(service.extract(image, None).await.unwrap().secret == secret);
+}
+
+#[tokio::test]
 async fn empty_image_matches_no_record() {
     let fixture = TestService::new();
     let service = &fixture.service;
     service.commit(None, None, None).await.unwrap();
-    let permit = admit(service).await;
-    let traced = service.trace(blind(Bytes::new()), permit).await;
+    let traced = service.trace(blind(Bytes::new())).await;
     assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
 }
 
@@ -193,7 +194,7 @@ async fn without_a_quorum_only_stale_reads_succeed() {
     assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
     let stale = service.record(committed.id.clone(), Consistency::Stale).await.unwrap();
     assert_eq!(stale, committed);
-    let rejected = service.embed(request(None, b"x"), admit(service).await).await;
+    let rejected = service.embed(request(None, b"x")).await;
     assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
 }
 
@@ -242,7 +243,7 @@ async fn large_secret_enlarges_only_the_default_cover() {
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     large.cover = Some(service.deps().default_cover.clone());
-    let rejected = service.embed(large, admit(service).await).await;
+    let rejected = service.embed(large).await;
     let Err(ServiceError::Stego(StegoError::CoverTooSmall {
         needed_bytes, available_bytes, ..
     })) = rejected
@@ -254,11 +255,11 @@ async fn large_secret_enlarges_only_the_default_cover() {
 
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
-    let embedded = service.embed(large, admit(service).await).await.unwrap();
-    let (image, permit) = (embedded.outcome.stego.file, admit(service).await);
-    let changes = service.compare(None, image.clone(), permit).await.unwrap().0;
+    let embedded = service.embed(large).await.unwrap();
+    let image = embedded.outcome.stego.file;
+    let changes = service.compare(None, image.clone()).await.unwrap().0;
     assert!(changes.is_some(), "the enlarged cover is found again");
-    let extracted = service.extract(image, None, admit(service).await).await.unwrap();
+    let extracted = service.extract(image, None).await.unwrap();
     assert!(extracted.secret == secret);
 }
 

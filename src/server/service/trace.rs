@@ -18,13 +18,13 @@ use stegcluster_report::{Report, summary};
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
-    SuspectImage, cost,
+    SuspectImage,
 };
 
 use super::copies::LedgerCopies;
 use super::upload::InspectedImage;
-use super::{Permit, Result, Service, ServiceError};
-use crate::scheduler::pool::Reservation;
+use super::{Result, Service, ServiceError, cost};
+use crate::scheduler::{Reservation, SchedulerError};
 
 /// The most similar images that a response lists.
 const SIMILAR_MAX: usize = 10;
@@ -98,8 +98,8 @@ impl Service {
     ///
     /// # Errors
     /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
-    pub async fn trace(&self, request: TraceRequest, mut permit: Permit) -> Result<TraceResponse> {
-        Ok(self.trace_under(request, &mut permit).await?.response)
+    pub async fn trace(&self, request: TraceRequest) -> Result<TraceResponse> {
+        Ok(self.trace_files(request).await?.response)
     }
 
     /// Like [`Self::trace`], but returns a web page about the file `name`, and the page's memory.
@@ -110,10 +110,8 @@ impl Service {
         &self,
         request: TraceRequest,
         name: String,
-        mut permit: Permit,
     ) -> Result<(String, Reservation)> {
-        let Traced { response, info, mut originals } =
-            self.trace_under(request.clone(), &mut permit).await?;
+        let Traced { response, info, mut originals } = self.trace_files(request.clone()).await?;
         let TraceRequest { image, consistency, .. } = request;
         let has_originals = !originals.is_empty();
         originals
@@ -137,22 +135,22 @@ impl Service {
             memory.shrink(page.capacity() as u64);
             (page, memory)
         };
-        self.run_job(stegcluster_imaging::cost::previews(&infos), permit.timeout(), write).await
+        self.run_job(cost::report(&infos), write).await
     }
 
-    async fn inspect_original(&self, file: Bytes, permit: &mut Permit) -> Result<OfferedFile> {
-        let upload = Arc::new(self.inspect(file, permit).await?);
-        Ok(OfferedFile { pixel_digest: self.pixel_digest(&upload, permit).await?, upload })
+    async fn inspect_original(&self, file: Bytes) -> Result<OfferedFile> {
+        let upload = Arc::new(self.inspect(file).await?);
+        Ok(OfferedFile { pixel_digest: self.pixel_digest(&upload).await?, upload })
     }
 
-    async fn trace_under(&self, request: TraceRequest, permit: &mut Permit) -> Result<Traced> {
+    async fn trace_files(&self, request: TraceRequest) -> Result<Traced> {
         let TraceRequest { image, originals, consistency } = request;
         let has_originals = !originals.is_empty();
         let sha256 = self.digest(&image).await;
         let index = self.copy_index(consistency).await?;
         let mut offered = Vec::new();
         for file in originals {
-            match self.inspect_original(file, permit).await {
+            match self.inspect_original(file).await {
                 Err(error) if !is_unreadable(&error) => return Err(error),
                 inspected => offered.push(inspected),
             }
@@ -164,14 +162,14 @@ impl Service {
             .blocking(move || Lookup::new(&index, digest, offered).map(|lookup| (index, lookup)))
             .await?;
         let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
-        let probed = self.probe(image, permit).await;
+        let probed = self.probe(image).await;
         let info = probed.as_ref().ok().map(|file| *file.info());
         let searched = match probed {
             Ok(_) if exact.is_some() && index.keys() == 0 => Ok(response(sha256)),
             Ok(file) => {
                 let image = InspectedImage { file, sha256 };
                 let exact = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-                self.search(SearchInput { image, exact, index }, originals.clone(), permit).await
+                self.search(SearchInput { image, exact, index }, originals.clone()).await
             }
             Err(error) => Err(error),
         };
@@ -180,7 +178,7 @@ impl Service {
             Err(error) if exact.is_none() => return Err(error),
             // A file that cannot be decoded has no readable watermark.
             Err(error) if is_unreadable(&error) => response(sha256),
-            Err(error @ ServiceError::MemoryLimit { .. }) if is_trusted => {
+            Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. })) if is_trusted => {
                 let message = format!("the file was not searched for watermarks: {error}");
                 let warning = Warning::new("not_searched", message);
                 TraceResponse { warnings: vec![warning], ..response(sha256) }
@@ -208,10 +206,8 @@ impl Service {
         &self,
         input: SearchInput,
         originals: Vec<KnownOriginal>,
-        permit: &Permit,
     ) -> Result<TraceResponse> {
-        let keys = input.index.keys() as u64;
-        let cost = cost::trace(input.image.file.info(), &infos_of(&originals), keys);
+        let cost = cost::trace(input.image.file.info(), &infos_of(&originals));
         let cache = self.deps().covers.clone();
         let search = move |_: Reservation| {
             let SearchInput { image, exact, index } = &input;
@@ -231,7 +227,7 @@ impl Service {
             let findings = stegcluster_watermark::trace(index, query)?;
             describe(&findings, &suspect, image.sha256, &given, index)
         };
-        let response = self.run_job(cost, permit.timeout(), search).await;
+        let response = self.run_job(cost, search).await;
         self.update_cache_metrics();
         response?
     }

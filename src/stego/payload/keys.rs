@@ -20,8 +20,6 @@ use crate::limits;
 /// OWASP's second recommendation for Argon2id (Password Storage Cheat Sheet): 19 MiB, two passes,
 /// one lane. It takes about 20 ms, and every codec thread can afford the memory.
 const MEMORY_KIB: u32 = 19 * 1024;
-/// Memory for deriving a key: that of Argon2id, and a margin.
-pub(crate) const KEY_DERIVATION_BYTES: u64 = (MEMORY_KIB as u64 + 1024) << 10;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
 /// With 32 MiB, this is more work than the second recommendation of RFC 9106 (64 MiB, three passes),

@@ -27,8 +27,8 @@ use crate::vision::sift::Features;
 /// An original is downscaled to at most this many pixels, squared.
 const SIDE_MAX: f64 = 1400.0;
 /// The most memory for the features of one layer, and for the reduced chroma of one image.
-pub(crate) const FEATURES_BYTES: u64 = 3 << 20;
-pub(crate) const CHROMA_BYTES: u64 = 1 << 20;
+const FEATURES_BYTES: usize = 3 << 20;
+const CHROMA_BYTES: usize = 1 << 20;
 /// The side of the cells in which a suspect is compared with an original, in units.
 pub(crate) const CELL_UNITS: f64 = 16.0;
 /// Slower changes than a blur of this many samples are not part of the residual.
@@ -73,8 +73,8 @@ pub(crate) struct Layer {
 
 impl Cacheable for Original {
     fn bytes(&self) -> usize {
-        let layers = self.layers.iter().map(|layer| layer.bytes() + FEATURES_BYTES as usize);
-        layers.sum::<usize>() + CHROMA_BYTES as usize
+        let layers = self.layers.iter().map(|layer| layer.bytes() + FEATURES_BYTES);
+        layers.sum::<usize>() + CHROMA_BYTES
     }
 }
 

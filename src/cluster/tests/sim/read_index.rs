@@ -107,10 +107,7 @@ impl FakeFollower {
             let listener = net::listen(SocketAddr::new(ip, 5001), "test").await.unwrap();
             let limits = ServeLimits {
                 connections_max: 64,
-                connections_per_client_max: 64,
                 buffer_bytes: 64 * 1024,
-                min_write_rate: None,
-                header_read_max: Duration::from_secs(60),
                 idle_max: Duration::from_secs(60),
                 linger: Duration::ZERO,
                 drain_max: Duration::ZERO,

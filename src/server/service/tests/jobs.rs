@@ -1,6 +1,6 @@
-//! Lists the jobs that the service runs on the pool, and tests what limits each.
+//! Lists the jobs that the service runs on the codec threads, and tests what limits each.
 //!
-//! The pool cannot kill a thread. It stops a job only at a checkpoint, so all work between two
+//! The scheduler cannot kill a thread. It stops a job only at a checkpoint, so all work between two
 //! checkpoints must have a bounded input. The libraries that decode and encode a PNG, a JPEG or a WebP
 //! have no checkpoints. Their time is linear in the pixels, which the job's memory limits.
 

@@ -14,9 +14,7 @@ use stegcluster_stego::{Codec, EmbedParams, Passphrase};
 use stegcluster_types::{CopyFormat, Digest, Method, OutputFormat};
 
 use crate::service::testing::TestService;
-use crate::service::{
-    EmbedRequest, EmbedResult, MarkRequest, Result, Service, ServiceError, WorkKind,
-};
+use crate::service::{EmbedRequest, EmbedResult, MarkRequest, Result, Service, ServiceError};
 
 const SECRET: &[u8] = b"4711";
 
@@ -51,7 +49,7 @@ fn request(method: Method) -> EmbedRequest {
 }
 
 async fn embed(service: &Service, request: EmbedRequest) -> Result<EmbedResult> {
-    service.embed(request, service.admit(WorkKind::Codec, 0).await.unwrap()).await
+    service.embed(request).await
 }
 
 /// Returns the image that anybody can compute.
@@ -181,8 +179,7 @@ async fn extracted_name_has_no_invisible_characters() {
     let service = TestService::new().service;
     let request = EmbedRequest { name: Some("a\u{202e}fdp.exe".into()), ..request(Method::Lsb) };
     let image = embed(&service, request).await.unwrap().outcome.stego.file;
-    let permit = service.admit(WorkKind::Codec, 0).await.unwrap();
-    assert_eq!(service.extract(image, None, permit).await.unwrap().name.unwrap(), "afdp.exe");
+    assert_eq!(service.extract(image, None).await.unwrap().name.unwrap(), "afdp.exe");
 }
 
 fn photo() -> DynamicImage {
@@ -200,8 +197,7 @@ async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
         as_json: false,
         by: None,
     };
-    let permit = service.admit(WorkKind::Codec, 0).await.unwrap();
-    let marked = service.mark(request, permit).await.unwrap();
+    let marked = service.mark(request).await.unwrap();
     (marked.file, marked.warnings.into_iter().map(|warning| warning.message).collect())
 }
 

@@ -1,0 +1,493 @@
+//! Makes requests wait, in order, for memory and for a codec thread. Begin with [`Scheduler`].
+//!
+//! A request reserves the memory for its body before the body is read. Each of its *jobs*, such as
+//! the search of an image, then waits for a thread and for the job's memory. Bodies and jobs have
+//! separate budgets, or the waiting bodies could take the memory that their own jobs need.
+//!
+//! Three rules protect the node's own user from *visitors*, the clients on other machines:
+//! 1. Both have threads of their own, so the kernel divides the cores between them.
+//! 2. Visitors together get half of each budget. Only a job may be larger, and it is then the only one
+//!    of all visitors. So a small node still marks a photo for another machine.
+//! 3. A visitor that has held memory for long is disconnected when it is in the way of the own user.
+//!    Otherwise a slow image could block a photo that needs more than the other half.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, PAGES_BYTES_MAX};
+use stegcluster_cluster::observe::metrics::Metrics;
+use stegcluster_cluster::submit::CodecBacklog;
+use stegcluster_imaging::cancel::CancelFlag;
+use stegcluster_platform::rt::{ClientRt, lower_priority};
+use stegcluster_stego::limits::SECRET_BYTES_MAX;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Niceness added to the codec threads: when all cores are busy, Raft and HTTP go first.
+const CODEC_NICENESS: i32 = 10;
+/// The memory that one permit of a [`Budget`] stands for.
+const PERMIT_BYTES: u64 = 1024;
+/// A visitor is safe from eviction for a sixth of the queue's timeout. The own user may wait for that
+/// once for each job ahead of it, and should still be served in time.
+const GRACE_DIVISOR: u32 = 6;
+/// How often the waiting own user looks for visitors whose grace has ended.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why a request got no memory, or its job no result. The request has had no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SchedulerError {
+    #[error("this node was busy for {} s; try again, or use another node", timeout.as_secs())]
+    Busy { timeout: Duration },
+    #[error(
+        "this request needs about {} MiB of memory, and this node allows {} MiB; send a smaller \
+         image, or raise memory_mib", bytes.div_ceil(1 << 20), max_bytes >> 20
+    )]
+    TooLarge { bytes: u64, max_bytes: u64 },
+    #[error(
+        "the work on this file exceeded its limit of {} s; do not send it again, but scale it down \
+         or convert it", timeout.as_secs()
+    )]
+    TooSlow { timeout: Duration },
+    #[error("internal error: the work on this file panicked; see this node's log")]
+    Panicked,
+}
+
+/// Who has sent a request.
+#[derive(Debug, Clone)]
+pub enum Requester {
+    /// A client on the node's own machine.
+    Own,
+    /// Any other client. Cancelling `connection` disconnects it.
+    Visitor { connection: CancellationToken },
+}
+
+/// A node's memory for requests, and its codec threads. The threads end when this is dropped.
+pub struct Scheduler {
+    /// Memory for the bodies of requests.
+    pub bodies: Budget,
+    /// Memory for the buffers of jobs, and for their responses.
+    pub jobs: Budget,
+    /// Memory for pages of the ledger. No flood of images delays the read with which a command begins.
+    pub pages: Budget,
+    own_threads: Arc<Semaphore>,
+    visitor_threads: Arc<Semaphore>,
+    /// Hands a job to an idle thread. There is a thread for each permit of the two semaphores.
+    runnable: SyncSender<Box<dyn FnOnce() + Send>>,
+    queue_timeout: Duration,
+    metrics: Arc<Metrics>,
+    backlog: CodecBacklog,
+}
+
+/// The limits of a [`Scheduler`].
+#[derive(Debug, Clone, Copy)]
+pub struct SchedulerLimits {
+    /// Memory for bodies and jobs together.
+    pub memory_bytes: u64,
+    /// How many jobs of the own user run at once, and how many of visitors.
+    pub threads: usize,
+    /// How long a request may wait for its body's memory, and for the start of each job.
+    pub queue_timeout: Duration,
+}
+
+impl Scheduler {
+    /// Starts the codec threads. `backlog` learns whether jobs wait.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn start(
+        SchedulerLimits { memory_bytes, threads, queue_timeout }: SchedulerLimits,
+        rt: &ClientRt,
+        metrics: Arc<Metrics>,
+        backlog: CodecBacklog,
+    ) -> std::io::Result<Arc<Self>> {
+        let (runnable, jobs) = sync_channel::<Box<dyn FnOnce() + Send>>(2 * threads);
+        let jobs = Arc::new(Mutex::new(jobs));
+        for number in 0..2 * threads {
+            let jobs = Arc::clone(&jobs);
+            std::thread::Builder::new().name(format!("codec-{number}")).spawn(move || {
+                lower_priority(CODEC_NICENESS);
+                loop {
+                    let Ok(job) = jobs.lock().recv() else { return };
+                    // The job's caller notices a panic, because no result arrives.
+                    let _ = catch_unwind(AssertUnwindSafe(job));
+                }
+            })?;
+        }
+        // Bodies get a quarter. A small node gives them up to half, so that the largest secret fits.
+        let body_bytes = (memory_bytes / 4).max(SECRET_BYTES_MAX.min(memory_bytes / 2));
+        let budget = |bytes| Budget::new(bytes, queue_timeout, rt.clone());
+        Ok(Arc::new(Self {
+            bodies: budget(body_bytes),
+            jobs: budget(memory_bytes - body_bytes),
+            pages: budget(PAGES_BYTES_MAX),
+            own_threads: Arc::new(Semaphore::new(threads)),
+            visitor_threads: Arc::new(Semaphore::new(threads)),
+            runnable,
+            queue_timeout,
+            metrics,
+            backlog,
+        }))
+    }
+
+    /// Runs `job` on a codec thread, once that and `bytes` of memory are free. The job may shrink its
+    /// [`Reservation`], and return it with the result.
+    ///
+    /// # Errors
+    /// See [`SchedulerError`].
+    ///
+    /// # Cancel safety
+    /// Safe. A running job stops at its next checkpoint: see [`stegcluster_imaging::cancel`].
+    pub async fn run<T: Send + 'static>(
+        &self,
+        requester: &Requester,
+        bytes: u64,
+        job: impl FnOnce(Reservation) -> T + Send + 'static,
+    ) -> Result<T, SchedulerError> {
+        check_size(bytes, self.jobs.bytes())?;
+        let threads = match requester {
+            Requester::Own => &self.own_threads,
+            Requester::Visitor { .. } => &self.visitor_threads,
+        };
+        let waiting = async {
+            let _queued = QueuedJob::new(self);
+            let thread = acquire(threads, 1).await;
+            (thread, self.jobs.wait_for(requester, bytes).await)
+        };
+        let busy = SchedulerError::Busy { timeout: self.queue_timeout };
+        let (thread, memory) = timeout(self.queue_timeout, waiting).await.map_err(|_| busy)?;
+
+        let running = CancelOnDrop(CancelFlag::default());
+        let flag = running.0.clone();
+        let metrics = Arc::clone(&self.metrics);
+        let (sender, result) = oneshot::channel();
+        let work = move || {
+            let timer = metrics.codec_seconds.start_timer();
+            let outcome = flag.run(|| job(memory));
+            timer.observe_duration();
+            drop(thread);
+            // Nobody waits for a job that was cancelled.
+            if let Ok(value) = outcome {
+                drop(sender.send(value));
+            }
+        };
+        self.runnable.try_send(Box::new(work)).expect("the queue has room for each permit");
+
+        // The memory of a job grows with its pixels, and so does its time. A second for each MiB is
+        // over fifty times what a photo takes.
+        let limit = (JOB_TIMEOUT_MIN + Duration::from_secs(bytes >> 20)).min(JOB_TIMEOUT_MAX);
+        match timeout(limit, result).await {
+            Ok(result) => result.map_err(|_| SchedulerError::Panicked),
+            Err(_) => Err(SchedulerError::TooSlow { timeout: limit }),
+        }
+    }
+
+    fn count_queued(&self, change: i64) {
+        self.metrics.codec_queue.add(change);
+        self.backlog.update(self.metrics.codec_queue.get() as usize);
+    }
+}
+
+/// Counts a job as waiting, until this is dropped.
+struct QueuedJob<'a>(&'a Scheduler);
+
+impl<'a> QueuedJob<'a> {
+    fn new(scheduler: &'a Scheduler) -> Self {
+        scheduler.count_queued(1);
+        Self(scheduler)
+    }
+}
+
+impl Drop for QueuedJob<'_> {
+    fn drop(&mut self) {
+        self.0.count_queued(-1);
+    }
+}
+
+/// Cancels a job when nobody waits for its result any more.
+struct CancelOnDrop(CancelFlag);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// An amount of memory, which requests get in the order in which they ask.
+pub struct Budget {
+    bytes: AtomicU64,
+    all: Arc<Semaphore>,
+    /// A request first takes its memory from the share of its side, and only then from `all`. So whoever
+    /// waits for `all` waits for the other side.
+    own_share: Arc<Semaphore>,
+    visitor_share: Arc<Semaphore>,
+    visitor_share_bytes: u64,
+    /// Notified while the own user waits for visitors.
+    wanted: Arc<Notify>,
+    queue_timeout: Duration,
+    rt: ClientRt,
+}
+
+impl Budget {
+    fn new(bytes: u64, queue_timeout: Duration, rt: ClientRt) -> Self {
+        let semaphore =
+            |bytes: u64| Arc::new(Semaphore::new(bytes.div_ceil(PERMIT_BYTES) as usize));
+        Self {
+            bytes: AtomicU64::new(bytes),
+            all: semaphore(bytes),
+            own_share: semaphore(bytes),
+            visitor_share: semaphore(bytes / 2),
+            visitor_share_bytes: bytes / 2,
+            wanted: Arc::default(),
+            queue_timeout,
+            rt,
+        }
+    }
+
+    /// Returns the size of the budget.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory that is reserved now.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.bytes().saturating_sub(self.all.available_permits() as u64 * PERMIT_BYTES)
+    }
+
+    /// Lowers the size of the budget towards `bytes`, as far as its memory is free now.
+    pub fn shrink_to(&self, bytes: u64) {
+        let excess = self.bytes().saturating_sub(bytes) / PERMIT_BYTES;
+        let removed = self.all.forget_permits(excess as usize) as u64;
+        self.bytes.fetch_sub(removed * PERMIT_BYTES, Ordering::Relaxed);
+    }
+
+    /// Waits until `bytes` are free. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`SchedulerError::TooLarge`] if they never are, and [`SchedulerError::Busy`].
+    pub async fn reserve(
+        &self,
+        requester: &Requester,
+        bytes: u64,
+    ) -> Result<Reservation, SchedulerError> {
+        match requester {
+            Requester::Own => check_size(bytes, self.bytes())?,
+            Requester::Visitor { .. } => check_size(bytes, self.visitor_share_bytes)?,
+        }
+        let waiting = timeout(self.queue_timeout, self.wait_for(requester, bytes));
+        waiting.await.map_err(|_| SchedulerError::Busy { timeout: self.queue_timeout })
+    }
+
+    async fn wait_for(&self, requester: &Requester, bytes: u64) -> Reservation {
+        match requester {
+            Requester::Own => {
+                let share = acquire(&self.own_share, permits(bytes)).await;
+                let mut acquiring = std::pin::pin!(acquire(&self.all, permits(bytes)));
+                loop {
+                    match timeout(EVICTION_INTERVAL, &mut acquiring).await {
+                        Ok(memory) => return Reservation { share, memory, _eviction: None },
+                        Err(_) => self.wanted.notify_waiters(),
+                    }
+                }
+            }
+            Requester::Visitor { connection } => {
+                let share_bytes = bytes.min(self.visitor_share_bytes);
+                let share = acquire(&self.visitor_share, permits(share_bytes)).await;
+                let memory = acquire(&self.all, permits(bytes)).await;
+                let eviction = self.evict_when_wanted(connection.clone());
+                Reservation { share, memory, _eviction: Some(eviction) }
+            }
+        }
+    }
+
+    fn evict_when_wanted(&self, connection: CancellationToken) -> AbortOnDropHandle<()> {
+        let grace = self.queue_timeout / GRACE_DIVISOR;
+        let wanted = Arc::clone(&self.wanted);
+        AbortOnDropHandle::new(self.rt.spawn("eviction", async move {
+            tokio::time::sleep(grace).await;
+            wanted.notified().await;
+            connection.cancel();
+        }))
+    }
+}
+
+/// Memory of a [`Budget`]. It is released on drop.
+#[derive(Debug)]
+pub struct Reservation {
+    memory: OwnedSemaphorePermit,
+    share: OwnedSemaphorePermit,
+    /// Only a visitor has this task.
+    _eviction: Option<AbortOnDropHandle<()>>,
+}
+
+impl Reservation {
+    /// Releases what exceeds `bytes`.
+    pub fn shrink(&mut self, bytes: u64) {
+        for permit in [&mut self.memory, &mut self.share] {
+            let excess = permit.num_permits().saturating_sub(permits(bytes) as usize);
+            drop(permit.split(excess));
+        }
+    }
+}
+
+fn check_size(bytes: u64, max_bytes: u64) -> Result<(), SchedulerError> {
+    if bytes > max_bytes { Err(SchedulerError::TooLarge { bytes, max_bytes }) } else { Ok(()) }
+}
+
+fn permits(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX)
+}
+
+/// Waits behind all earlier callers, because the semaphores of tokio are fair.
+async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_many_owned(permits).await.expect("no semaphore is closed")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::poll;
+    use stegcluster_imaging::cancel::checkpoint;
+    use stegcluster_platform::clock;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// Returns a scheduler with 64 MiB for bodies, 192 MiB for jobs, and one thread for each side.
+    fn scheduler() -> Arc<Scheduler> {
+        let limits =
+            SchedulerLimits { memory_bytes: 256 * MIB, threads: 1, queue_timeout: QUEUE_TIMEOUT };
+        let rt = ClientRt::new(tokio::runtime::Handle::current());
+        Scheduler::start(limits, &rt, Arc::new(Metrics::new()), CodecBacklog::default()).unwrap()
+    }
+
+    fn visitor() -> Requester {
+        Requester::Visitor { connection: CancellationToken::new() }
+    }
+
+    fn endless_job(started: oneshot::Sender<()>) -> impl FnOnce(Reservation) {
+        move |_memory| {
+            started.send(()).unwrap();
+            loop {
+                checkpoint();
+                std::thread::yield_now();
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_get_memory_in_order_or_are_rejected() {
+        let jobs = &scheduler().jobs;
+        let error = jobs.reserve(&Requester::Own, 193 * MIB).await.unwrap_err();
+        assert_eq!(error, SchedulerError::TooLarge { bytes: 193 * MIB, max_bytes: 192 * MIB });
+
+        let mut first = jobs.reserve(&Requester::Own, 100 * MIB).await.unwrap();
+        let mut large = pin!(jobs.reserve(&Requester::Own, 150 * MIB));
+        let mut small = pin!(jobs.reserve(&Requester::Own, MIB));
+        assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
+        first.shrink(40 * MIB);
+        let _held = (large.await.unwrap(), small.await.unwrap());
+        assert_eq!(jobs.reserved_bytes(), 191 * MIB);
+        let error = jobs.reserve(&Requester::Own, 2 * MIB).await.unwrap_err();
+        assert_eq!(error, SchedulerError::Busy { timeout: QUEUE_TIMEOUT });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_visitors_leave_half_of_the_memory_to_the_own_user() {
+        let bodies = &scheduler().bodies;
+        let visitor = visitor();
+        let error = bodies.reserve(&visitor, 33 * MIB).await.unwrap_err();
+        assert_eq!(error, SchedulerError::TooLarge { bytes: 33 * MIB, max_bytes: 32 * MIB });
+        let held = bodies.reserve(&visitor, 32 * MIB).await.unwrap();
+        let mut next = pin!(bodies.reserve(&visitor, MIB));
+        assert!(poll!(&mut next).is_pending());
+        assert!(poll!(pin!(bodies.reserve(&Requester::Own, 32 * MIB))).is_ready());
+        drop(held);
+        next.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn visitor_is_disconnected_only_after_its_grace_and_in_the_way_of_the_own_user() {
+        let jobs = &scheduler().jobs;
+        let connection = CancellationToken::new();
+        let slow = Requester::Visitor { connection: connection.clone() };
+        let held = jobs.reserve(&slow, 96 * MIB).await.unwrap();
+        jobs.reserve(&visitor(), MIB).await.unwrap_err();
+        let own = jobs.reserve(&Requester::Own, 96 * MIB).await.unwrap();
+        jobs.reserve(&Requester::Own, 150 * MIB).await.unwrap_err();
+        assert!(!connection.is_cancelled());
+        drop((held, own));
+
+        let since = clock::now();
+        let held = jobs.reserve(&slow, 96 * MIB).await.unwrap();
+        let disconnecting = async {
+            connection.cancelled().await;
+            drop(held);
+        };
+        let (photo, ()) = tokio::join!(jobs.reserve(&Requester::Own, 150 * MIB), disconnecting);
+        assert!(photo.is_ok() && since.elapsed() >= QUEUE_TIMEOUT / GRACE_DIVISOR);
+    }
+
+    #[tokio::test]
+    async fn budget_shrinks_only_by_what_is_free() {
+        let jobs = &scheduler().jobs;
+        let held = jobs.reserve(&Requester::Own, 180 * MIB).await.unwrap();
+        jobs.shrink_to(100 * MIB);
+        assert_eq!(jobs.bytes(), 180 * MIB);
+        drop(held);
+        jobs.shrink_to(100 * MIB);
+        assert_eq!((jobs.bytes(), jobs.reserved_bytes()), (100 * MIB, 0));
+    }
+
+    #[tokio::test]
+    async fn slow_job_of_a_visitor_blocks_only_visitors_and_ends_with_its_client() {
+        let scheduler = scheduler();
+        let visitor = visitor();
+        let (started, has_started) = oneshot::channel();
+        let mut slow = Box::pin(scheduler.run(&visitor, 150 * MIB, endless_job(started)));
+        assert!(poll!(&mut slow).is_pending());
+        has_started.await.unwrap();
+        let mut next = pin!(scheduler.run(&visitor, MIB, drop));
+        assert!(poll!(&mut next).is_pending());
+        scheduler.run(&Requester::Own, MIB, drop).await.unwrap();
+        assert_eq!(scheduler.metrics.codec_queue.get(), 1);
+        drop(slow);
+        next.await.unwrap();
+        assert_eq!((scheduler.jobs.reserved_bytes(), scheduler.backlog.is_empty()), (0, true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn job_ends_at_its_deadline() {
+        let (started, _has_started) = oneshot::channel();
+        let result = scheduler().run(&Requester::Own, 10 * MIB, endless_job(started)).await;
+        assert_eq!(result, Err(SchedulerError::TooSlow { timeout: Duration::from_secs(70) }));
+    }
+
+    #[tokio::test]
+    async fn panic_costs_no_thread_and_no_memory() {
+        let scheduler = scheduler();
+        for _ in 0..3 {
+            let result = scheduler.run::<()>(&Requester::Own, 192 * MIB, |_| panic!("a bug")).await;
+            assert_eq!(result, Err(SchedulerError::Panicked));
+        }
+        assert_eq!(scheduler.run(&Requester::Own, 192 * MIB, |_| 7).await, Ok(7));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn jobs_run_at_a_low_priority() {
+        use rustix::process::{getpid, getpriority_process};
+
+        let niceness = |_| getpriority_process(Some(rustix::thread::gettid())).unwrap();
+        let expected = (getpriority_process(Some(getpid())).unwrap() + CODEC_NICENESS).min(19);
+        assert_eq!(scheduler().run(&Requester::Own, 0, niceness).await, Ok(expected));
+    }
+}

@@ -1,0 +1,173 @@
+//! Estimates the peak memory of each kind of job, in bytes, from the headers of its images.
+//!
+//! A job holds its decoded image, and some more bytes for each pixel. Those figures add up the buffers
+//! of its codec for the worst content, which is noise, and cover the response too. Raise one when its
+//! codec gets another buffer.
+
+use stegcluster_api::recipients::LIST_BYTES_MAX;
+use stegcluster_imaging::decode::{self, ImageInfo};
+use stegcluster_stego::STEPS_PER_DOUBLING;
+use stegcluster_types::Method;
+
+const MIB: u64 = 1 << 20;
+/// Argon2's memory for an ordinary passphrase.
+const KEY_BYTES: u64 = 20 * MIB;
+/// Argon2's memory for a robust secret. Embedding it works on a reduced image, which takes less.
+const ROBUST_BYTES: u64 = stegcluster_stego::limits::ROBUST_KEY_BYTES;
+/// The key and the reduced images of the search for a robust secret.
+const ROBUST_SEARCH_BYTES: u64 = 46 * MIB;
+/// The search for watermarks, which works on a reduced image.
+const SEARCH_BYTES: u64 = 88 * MIB;
+/// What a trace keeps of an original, for each background on which it is shown.
+const ORIGINAL_BYTES: u64 = 7 * MIB;
+/// The check of a copy works on at most a megapixel.
+const CHECK_BYTES_PER_PIXEL: u64 = 36;
+const CHECK_BYTES_MAX: u64 = 32 * MIB;
+/// The watermark is scaled to the longer side of an image, however short the other one is.
+const WATERMARK_BYTES_PER_COLUMN: u64 = 4700;
+/// One image in a report: its JPEG, and that in base64 in a growing page.
+const PREVIEW_BYTES: u64 = 8 * MIB;
+
+/// Returns the memory of a job that holds `image` and `bytes_per_pixel` more. That figure is for 8-bit
+/// RGB, and grows with alpha and depth.
+fn with_image(image: &ImageInfo, bytes_per_pixel: u64) -> u64 {
+    const JPEG_MCU_SIDE: u32 = 16;
+    // Rewriting a JPEG also takes copies of its file.
+    let jpeg = image.coefficient_bytes.map_or(0, |bytes| bytes + 3 * image.file_bytes);
+    let padded = |side: u32| u64::from(side.next_multiple_of(JPEG_MCU_SIDE));
+    let rgb_pixels = (padded(image.width) * padded(image.height)).max(image.raster_bytes / 3);
+    let working = image.raster_bytes.max(jpeg) + bytes_per_pixel * rgb_pixels;
+    working.max(image.decoding_bytes) + image.metadata_bytes
+}
+
+/// Returns true if a job can work on the DCT coefficients of `image`, which takes less than its pixels.
+fn has_coefficients(image: &ImageInfo) -> bool {
+    image.coefficient_bytes.is_some()
+}
+
+/// Reading a header takes memory only in a decoder process.
+pub fn probe(file: &[u8]) -> u64 {
+    decode::probe_bytes(file).unwrap_or(0)
+}
+
+pub fn pixel_digest(file: &[u8], image: &ImageInfo) -> u64 {
+    if image.is_lossy { probe(file) } else { probe(file).max(image.decoding_bytes) }
+}
+
+pub fn embed(cover: &ImageInfo, method: Method, secret_bytes: u64, is_encrypted: bool) -> u64 {
+    let bytes_per_pixel = match method {
+        Method::Adaptive => 17,
+        Method::Jpeg if has_coefficients(cover) => 9,
+        _ => 11,
+    };
+    with_image(cover, bytes_per_pixel) + secret_bytes + if is_encrypted { KEY_BYTES } else { 0 }
+}
+
+/// Estimates a robust embed, or the test of a cover for one.
+pub fn robust(cover: &ImageInfo) -> u64 {
+    with_image(cover, if has_coefficients(cover) { 5 } else { 9 }) + ROBUST_BYTES
+}
+
+pub fn capacity(cover: &ImageInfo) -> u64 {
+    with_image(cover, if cover.is_jpeg { 0 } else { 11 })
+}
+
+pub fn extract(image: &ImageInfo, is_encrypted: bool) -> u64 {
+    let reading = with_image(image, if has_coefficients(image) { 5 } else { 15 });
+    if is_encrypted {
+        (reading + KEY_BYTES).max(2 * image.pixels + ROBUST_SEARCH_BYTES)
+    } else {
+        reading
+    }
+}
+
+pub fn compare(cover: &ImageInfo, image: &ImageInfo) -> u64 {
+    cover.decoding_bytes + image.decoding_bytes + 4 * image.pixels
+}
+
+/// Estimates [`stegcluster_stego::enlarge`] with these `steps`.
+pub fn enlarge(cover: &ImageInfo, steps: u32) -> u64 {
+    with_image(cover, 8) << steps.div_ceil(STEPS_PER_DOUBLING)
+}
+
+/// `keeps_jpeg` is true if the copy of a JPEG is a JPEG.
+pub fn mark(image: &ImageInfo, keeps_jpeg: bool) -> u64 {
+    with_image(image, if keeps_jpeg && has_coefficients(image) { 4 } else { 16 })
+        + (CHECK_BYTES_PER_PIXEL * image.pixels).min(CHECK_BYTES_MAX)
+        + WATERMARK_BYTES_PER_COLUMN * u64::from(image.width.max(image.height))
+}
+
+/// The `originals` are decoded and reduced one by one, before the image.
+pub fn trace(image: &ImageInfo, originals: &[ImageInfo]) -> u64 {
+    let reading = |image: &ImageInfo| match image.coefficient_bytes {
+        Some(coefficients) => coefficients + image.pixels + 3 * image.file_bytes,
+        None => with_image(image, 1),
+    };
+    let reducing = originals.iter().map(|original| reading(original) + 2 * ORIGINAL_BYTES).max();
+    let searching = reading(image).max(2 * image.pixels + SEARCH_BYTES);
+    let backgrounds: u64 = originals.iter().map(|it| if it.has_alpha { 2 } else { 1 }).sum();
+    searching.max(reducing.unwrap_or(0)) + backgrounds * ORIGINAL_BYTES
+}
+
+/// A report decodes its `images` one by one, and keeps a preview of each.
+pub fn report(images: &[ImageInfo]) -> u64 {
+    let previewing = images.iter().map(|image| with_image(image, 6)).max();
+    previewing.unwrap_or(0) + PREVIEW_BYTES * (images.len() as u64 + 1)
+}
+
+/// A line of two bytes becomes an entry with a string of its own, in vectors that double.
+pub fn recipients(list_bytes: usize) -> u64 {
+    96 * list_bytes.min(LIST_BYTES_MAX) as u64
+}
+
+/// Returns what a job keeps for a response with a file. JSON also holds that file in base64.
+pub fn response(file_bytes: u64, as_json: bool) -> u64 {
+    if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_imaging::decode::Shape;
+
+    use super::*;
+
+    /// The memory for jobs on a node with 512 MiB.
+    const JOB_BYTES_MAX: u64 = 192 * MIB;
+
+    fn png() -> ImageInfo {
+        ImageInfo::new(&Shape { colours: 3, ..Shape::grey(4032, 3024) }, true)
+    }
+
+    fn jpeg(coefficient_bytes: u64) -> ImageInfo {
+        let coefficient_bytes = Some(coefficient_bytes);
+        ImageInfo { is_jpeg: true, coefficient_bytes, file_bytes: 5 * MIB, ..png() }
+    }
+
+    #[test]
+    fn photo_of_12_megapixels_fits_a_node_with_512_mib() {
+        // A progressive JPEG without chroma subsampling needs the most.
+        let camera = ImageInfo { decoding_bytes: 120_000_000, ..jpeg(png().pixels * 25 / 4) };
+        let phone = jpeg(png().pixels * 13 / 4);
+        for (job, bytes) in [
+            ("mark", mark(&camera, true)),
+            ("trace", trace(&camera, &[camera; 3])),
+            ("report", report(&[camera; 2])),
+            ("robust", robust(&camera)),
+            ("extract", extract(&camera, true)),
+            ("embed", embed(&phone, Method::Jpeg, 200_000, true)),
+            ("embed from a PNG", embed(&png(), Method::Jpeg, 200_000, true)),
+        ] {
+            assert!(bytes < JOB_BYTES_MAX, "{job}: {bytes}");
+        }
+    }
+
+    #[test]
+    fn estimates_allow_for_the_decoder_and_for_a_thin_image() {
+        let heic = ImageInfo { decoding_bytes: 400 * MIB, ..png() };
+        for bytes in [mark(&heic, true), trace(&heic, &[]), trace(&png(), &[heic]), robust(&heic)] {
+            assert!(bytes >= heic.decoding_bytes);
+        }
+        let thin = ImageInfo::new(&Shape::grey(65_000, 100), true);
+        assert!(mark(&thin, true) > 300_000_000);
+    }
+}

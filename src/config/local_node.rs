@@ -188,9 +188,20 @@ pub fn announce(config: &ServeConfig) {
     }
 }
 
-/// Tells the commands that the client port now has this DER `certificate`.
+/// Tells the commands that the client port now has this DER `certificate`. They then no longer trust the
+/// earlier one, also while this node is down. Blocks on the disk.
 pub fn announce_certificate(certificate: Vec<u8>) {
-    ANNOUNCED.lock().certificate = Some(certificate);
+    let certificate = Some(certificate);
+    if std::mem::replace(&mut ANNOUNCED.lock().certificate, certificate.clone()) == certificate {
+        return;
+    }
+    let data_dir = ANNOUNCED.lock().data_dir.clone();
+    for (file, node) in UserDirs::of_this_process().remembered() {
+        if node.is_in(&data_dir) {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            save(&name, &LocalNode { certificate: certificate.clone(), ..node });
+        }
+    }
 }
 
 /// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks on

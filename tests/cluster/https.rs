@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir};
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_fixtures::certs::{TestCa, write_self_signed};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::tls::read_certificate;
@@ -39,6 +40,8 @@ fn wait_for_output(cluster: &Cluster, args: &[&str], part: &str) -> String {
 fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     let mut cluster = Cluster::configured(1, &[]);
     let ca = TestCa::default();
+    let state = cluster.dir().join("state");
+    cluster.nodes[0].env.push(("XDG_STATE_HOME", state.clone()));
     let dir = start(&mut cluster, &ca);
     let ca_flag = format!("--ca={}/ca.pem", dir.display());
     wait_for_output(&cluster, &["status", &ca_flag], "healthy:");
@@ -71,6 +74,9 @@ fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     ca.write_node(&dir, &["127.0.0.1"]);
     cluster.wait_for_log(0, "reloaded the certificate");
     assert_eq!(served(), read_certificate(&dir.join("node.pem")).unwrap());
+    // Commands trust this one at the peers' addresses while the node is down.
+    let user = UserDirs { state: Some(state.join("stegcluster")), ..UserDirs::default() };
+    assert_eq!(user.remembered()[0].1.certificate, Some(served()));
 
     cluster.kill(0);
     let without_tls = cluster.args(0);

@@ -64,7 +64,10 @@ impl StoredMember {
     fn is_single(&self) -> bool {
         let is_alone = match &self.saved {
             Some(saved) => saved.members.is_empty() && saved.extent().names.len() == 1,
-            None => is_sole_founder(&self.dir) == Some(true),
+            // Unreadable settings may list peers that were invited later.
+            None => {
+                SavedSettings::load(&self.dir).is_ok() && is_sole_founder(&self.dir) == Some(true)
+            }
         };
         is_alone && !DataDir::is_outdated(&self.dir)
     }
@@ -76,6 +79,15 @@ impl StoredMember {
 
 fn default_members(user: &UserDirs) -> Vec<StoredMember> {
     user.data_dirs().into_iter().filter_map(StoredMember::read).collect()
+}
+
+/// Returns the members in the directories that the setting `data_dir` can mean, whatever its `{id}` is.
+fn members_at(data_dir: &Path) -> Vec<StoredMember> {
+    let dirs = match data_dir.to_string_lossy().strip_suffix("/{id}") {
+        Some(parent) => data_dirs_in(Path::new(parent), ""),
+        None => vec![data_dir.to_owned()],
+    };
+    dirs.into_iter().filter_map(StoredMember::read).collect()
 }
 
 /// Returns true if `dir` has a member of a cluster, even an unreadable one. Blocks on the disk.
@@ -115,7 +127,8 @@ pub fn start_advice(user: &UserDirs) -> Option<String> {
 
 /// Returns the error of a start that finds no member in `dir`, and does not say how to begin.
 pub(super) fn no_member(dir: &Path, user: &UserDirs) -> ConfigError {
-    let advice = if user.is_sudo {
+    let is_default = dir.parent() == user.nodes.as_deref();
+    let advice = if user.is_sudo && is_default {
         SUDO_ADVICE.to_owned()
     } else {
         start_advice(user).unwrap_or_else(|| {
@@ -124,7 +137,6 @@ pub(super) fn no_member(dir: &Path, user: &UserDirs) -> ConfigError {
                 .to_owned()
         })
     };
-    let is_default = dir.parent() == user.nodes.as_deref();
     let flag = if is_default { "" } else { ", with the same --data-dir" };
     ConfigError::Refused(format!(
         "{} has no node. {advice}. To begin, run one of these{flag}:\n  \
@@ -145,6 +157,16 @@ impl NodeSettings {
             let choice = self.given_dir(given).map_err(|it| layer.locate(it))?;
             if let Some(member) = StoredMember::read(choice.dir.clone()) {
                 self.check_cluster(&member, &choice.id)?;
+            } else if self.init
+                && let Some(other) = members_at(given).first()
+            {
+                return Err(ConfigError::Refused(format!(
+                    "{} already has a ledger in {}, so {} begins no second one beside it. Start that \
+                     node, or give the new one another data_dir",
+                    other.name(),
+                    other.dir.display(),
+                    choice.id
+                )));
             }
             return Ok(choice);
         }
@@ -233,13 +255,8 @@ impl NodeSettings {
 
     /// Returns the directory that `given` names. Without `--id`, `{id}` stands for the only node there.
     pub(super) fn given_dir(&self, given: &Path) -> Result<DataDirChoice, Mismatch> {
-        let text = given.to_string_lossy();
-        let dirs = match text.strip_suffix("/{id}") {
-            Some(_) if self.id.is_some() => Vec::new(),
-            Some(parent) => data_dirs_in(Path::new(parent), ""),
-            None => vec![given.to_owned()],
-        };
-        let names = dirs.into_iter().filter_map(|dir| StoredMember::read(dir)?.name);
+        let members = if self.id.is_none() { members_at(given) } else { Vec::new() };
+        let names = members.into_iter().filter_map(|member| member.name);
         let member = names.at_most_one().map_err(|mut names| {
             let cause = format!(
                 "several nodes have run there ({}); choose one with --id",
@@ -248,7 +265,7 @@ impl NodeSettings {
             Mismatch::new(&["data_dir"], cause)
         })?;
         let id = self.node_name(member);
-        let dir = text.replace("{id}", id.as_str()).into();
+        let dir = given.to_string_lossy().replace("{id}", id.as_str()).into();
         Ok(DataDirChoice { id, dir })
     }
 
@@ -269,7 +286,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::datadir::{BOOTSTRAP_FILE, IDENTITY_FILE, Identity};
+    use crate::datadir::{
+        BOOTSTRAP_FILE, IDENTITY_FILE, Identity, SETTINGS_COPY_FILE, SETTINGS_FILE,
+    };
     use crate::resolve::{Layers, resolve};
     use crate::user_dirs::RememberedMembership;
     use crate::{Entry, ServeConfig};
@@ -411,7 +430,8 @@ mod tests {
         let home = Home::new();
         home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
         home.assert_refuses("", "no node. To start n2, run `stegcluster serve --data-dir ");
-        let error = no_member(Path::new("/root"), &UserDirs { is_sudo: true, ..home.user() });
+        let error =
+            no_member(&home.path("stegcluster/node"), &UserDirs { is_sudo: true, ..home.user() });
         assert!(error.to_string().contains("no node. Leave out sudo"), "{error}");
     }
 
@@ -450,6 +470,33 @@ mod tests {
             assert!(config.listen.ip().is_unspecified(), "{settings}");
             home.run(settings);
         }
+    }
+
+    #[test]
+    fn configuration_of_the_package_begins_no_second_ledger_under_another_name() {
+        let home = Home::new();
+        home.run("id=n1 init=true data_dir=~/lib/{id}");
+        home.assert_refuses("id=n2 init=true data_dir=~/lib/{id}", "n1 already has a ledger");
+    }
+
+    #[test]
+    fn address_of_a_node_that_never_formed_does_not_restrict_an_invited_one() {
+        let home = Home::new();
+        let unformed = home.config(&format!("{LAPTOPS} listen=203.0.113.1")).unwrap();
+        let dir = DataDir::open(&unformed.data_dir, &unformed.id).unwrap();
+        SavedSettings::save(&dir, &unformed, None).unwrap();
+        home.assert_uses(&invited("n1", CLUSTER), "node");
+        home.assert_refuses(LAPTOPS, "listens only on 203.0.113.1");
+    }
+
+    #[test]
+    fn founder_with_corrupt_settings_may_join_the_nodes_that_it_invited() {
+        let home = Home::new();
+        home.run("init=true");
+        for file in [SETTINGS_FILE, SETTINGS_COPY_FILE] {
+            fs::write(home.path("stegcluster/node").join(file), "corrupt").unwrap();
+        }
+        home.assert_uses("join=127.0.0.2 allow_less_protection=true", "node");
     }
 
     #[test]

@@ -452,10 +452,15 @@ mod tests {
             (format!("id=n4 {foreign}"), "needs --join"),
             (format!("id=n4 join=203.0.113.9 listen=127.0.0.1 {foreign}"), "cannot connect"),
             ("id=n4 join=127.0.0.1 invitation=abc".to_owned(), "paste the whole line"),
-            ("id=n4 init=true join=127.0.0.1".to_owned(), "both --init and --join"),
-            ("id=n1 init=true nodes=n1=127.0.0.1".to_owned(), "needs no such flag"),
         ] {
             let error = config(root.path(), &settings).unwrap_err();
+            assert!(error.contains(expected), "{settings}: {error}");
+        }
+        for (settings, expected) in [
+            ("init=true join=127.0.0.1", "both --init and --join"),
+            ("init=true nodes=n1=127.0.0.1", "needs no such flag"),
+        ] {
+            let error = config(&root.path().join("empty"), settings).unwrap_err();
             assert!(error.contains(expected), "{settings}: {error}");
         }
         assert!(config(root.path(), "id=n4 join=127.0.0.1 secret_file=x").is_ok());

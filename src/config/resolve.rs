@@ -170,7 +170,9 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
 
     // The data directory and the node's name complete the settings.
     let saved = saved_settings(&node.dir, layer.parse_or("allow_less_protection", false)?)?;
-    if !given.init || has_member(&node.dir) {
+    // A node that begins or is invited inherits nothing from a cluster that never formed.
+    let begins_anew = given.init || given.invitation.is_some();
+    if !begins_anew || has_member(&node.dir) {
         saved.restrict(&mut layer);
     }
     layer.substitute_id(node.id.as_str());

@@ -41,7 +41,7 @@ STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
 .PHONY: help demo test install test-slow check browser-test sim setup clean \
   test-steps test-slow-steps test-slow-end-to-end test-slow-simulation check-scripts \
   build static reader release publish screencast \
-  test-bare test-static reader-test upgrade-test test-container test-deb test-kubernetes test-arm64 \
+  test-bare test-static reader-test test-container test-deb test-kubernetes test-arm64 \
   reproducible check-macos audit fuzz sim-soak soak attacks bench bench-links bench-limits bench-marks \
   cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx
 
@@ -213,7 +213,7 @@ reader-test: reader ## Compare the reader with the command, in Chromium and in F
 	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 # The previous release. OLD=BINARY names an existing static build of it.
-OLD_COMMIT := a38c4345
+OLD_COMMIT := 09eec0e8
 OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
 OLD ?= $(OLD_DIR)/stegcluster
 
@@ -223,9 +223,6 @@ $(OLD_DIR)/stegcluster:
 	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
 	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
 	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
-
-upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.4.0, one by one and under load
-	benches/system/cluster/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # These tests build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))

@@ -1,5 +1,5 @@
 //! Tests that what earlier releases wrote stays readable. `tests/releases/make.py` describes the
-//! files, and `make upgrade-test` runs the previous release itself.
+//! files.
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,4 @@
-//! Tests that a node rejects a data directory from a newer version without modifying it. See `make
-//! upgrade-test` for the upgrade of a whole cluster.
+//! Tests that a node rejects a data directory from a newer version without modifying it.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -123,8 +123,8 @@ impl Bootstrap {
         self.state.lock().await.pending.clone()
     }
 
-    /// Saves and returns the founders that are still pending. A founder is not once it has connected with
-    /// the secret to this node or to another founder, or has left the cluster.
+    /// Saves and returns the founders that are still pending. A founder is pending until it connects with
+    /// the secret to this node or to another founder, or leaves the cluster.
     async fn settle(&self, consensus: &Consensus) -> BTreeSet<RaftId> {
         let state = self.state.lock().await.clone();
         let founders = state.chosen.map(|config| config.founders).unwrap_or_default();

@@ -967,17 +967,13 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__recover)
-            opts="-h --data-dir --majority-is-lost --accept-corruption --id --dry-run --backup --json --token-file --ca --help"
+            opts="-h --data-dir --majority-is-lost --accept-corruption --dry-run --backup --json --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --data-dir)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --id)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

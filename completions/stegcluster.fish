@@ -134,12 +134,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log [default: the one that `serve` uses without flags]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l id -d 'The node\'s name. Needed only if the node had peers and its identity.json is corrupt' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a single-node cluster. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Make a single-node cluster from a node whose last writes are lost. Acknowledged records may be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'

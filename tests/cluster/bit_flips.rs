@@ -20,12 +20,12 @@ const FLIPS: u64 = 60;
 /// Flips in the three-node test.
 const ROUNDS: usize = 12;
 
-pub fn env_or(variable: &str, default: u64) -> u64 {
+fn env_or(variable: &str, default: u64) -> u64 {
     let value = std::env::var(variable).ok().and_then(|number| number.parse().ok());
     value.unwrap_or(default)
 }
 
-pub fn seed() -> u64 {
+fn seed() -> u64 {
     env_or("STEGCLUSTER_FLIP_SEED", u64::from(std::process::id()))
 }
 
@@ -55,7 +55,7 @@ pub fn files_by_kind(dir: &Path) -> BTreeMap<String, Vec<PathBuf>> {
     kinds
 }
 
-pub fn flip(path: &Path, rng: &mut SmallRng) -> String {
+fn flip(path: &Path, rng: &mut SmallRng) -> String {
     let mut bytes = fs::read(path).unwrap();
     let (at, bit) = (rng.random_range(0..bytes.len()), rng.random_range(0..8));
     bytes[at] ^= 1 << bit;

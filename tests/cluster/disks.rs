@@ -327,34 +327,3 @@ fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }
-
-#[test]
-fn single_node_rejects_corrupt_data_and_explains_recovery() {
-    let mut cluster = Cluster::formed(1, &[]);
-    commit_all(&[&cluster.nodes[0].client], "before", 20);
-    cluster.kill(0);
-    let data_dir = cluster.nodes[0].data_dir.clone();
-    let wal = newest_wal(&data_dir);
-    let mut bytes = fs::read(&wal).unwrap();
-    let offset = bytes.len() - 200;
-    bytes[offset] ^= 1;
-    fs::write(&wal, bytes).unwrap();
-    for _ in 0..2 {
-        cluster.start(0);
-        assert_eq!(cluster.wait_exit(0), Some(8));
-    }
-    let log = cluster.nodes[0].log();
-    for part in ["corrupt or lost", "serve --init, backup restore", "--accept-corruption"] {
-        assert!(log.contains(part), "{part}: {log}");
-    }
-    let dir = format!("--data-dir={}", data_dir.display());
-    let args = ["recover", &dir, "--accept-corruption"].map(str::to_owned);
-    let output = crate::support::command(&args).output().unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    cluster.start(0);
-    cluster.wait_healthy();
-    let recovered = cluster.caught_up(0);
-    assert!(stdout.contains(&format!("records: {} kept", recovered.len())), "{stdout}");
-    assert!(recovered.len() >= 15, "only the last records may be lost: {recovered:?}");
-}

@@ -21,6 +21,8 @@ mod bootstrap;
 #[cfg(target_os = "linux")]
 mod commands;
 #[cfg(target_os = "linux")]
+mod corrupt_data;
+#[cfg(target_os = "linux")]
 mod decoder_processes;
 mod delivery;
 mod deployment;
@@ -64,8 +66,6 @@ mod replication;
 mod revoke;
 #[cfg(target_os = "linux")]
 mod runbook;
-#[cfg(target_os = "linux")]
-mod salvage;
 mod secrets;
 mod signals;
 mod single_node;

@@ -8,13 +8,12 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use serde::Serialize;
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_api::ident::counted;
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_config::datadir::default_copy_path;
 use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
-use stegcluster_server::node::recovery::recover::SurvivingNode;
-use stegcluster_server::node::recovery::salvage::{SalvageReport, salvage};
+use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_corruption};
 
 use super::start_over;
 use crate::exit;
@@ -43,14 +42,11 @@ pub struct RecoverArgs {
     /// Recover now. This confirms that the majority will never come back
     #[arg(long)]
     majority_is_lost: bool,
-    /// Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a
-    /// single-node cluster. If the other nodes have a quorum, just start the node instead, and it
-    /// repairs its data from them
+    /// Make a single-node cluster from a node whose last writes are lost. Acknowledged records may
+    /// be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start the
+    /// node instead, and it repairs its data from them
     #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
-    /// The node's name. Needed only if the node had peers and its identity.json is corrupt
-    #[arg(long, value_name = "NAME", requires = "accept_corruption")]
-    id: Option<NodeName>,
     /// Only print the plan; exits with 0 if recovery is possible
     #[arg(long, conflicts_with = "majority_is_lost")]
     dry_run: bool,
@@ -71,21 +67,8 @@ struct RecoveryReport {
     recovered: bool,
     /// The records in the node's ledger.
     records: u64,
-    /// The records that a salvage is known to have lost. More may be lost.
-    known_lost_records: usize,
     /// The copy of the data directory from before the recovery.
     backup: Option<String>,
-}
-
-impl RecoveryReport {
-    fn recovered(records: u64, known_lost_records: usize, backup: &Path) -> Self {
-        Self {
-            recovered: true,
-            records,
-            known_lost_records,
-            backup: Some(backup.to_string_lossy().into_owned()),
-        }
-    }
 }
 
 /// Timeout for checking whether another member is still running.
@@ -96,6 +79,10 @@ const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start th
     each, and run `stegcluster start-over` on its machine, with --data-dir if that machine has other nodes. \
     Then start the recovered node without --invitation, and give \
     each other node a line from `stegcluster members invite`.";
+
+/// What to do after `--accept-corruption`.
+const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs, add your newest backup with \
+    `stegcluster backup restore`, and repeat any recent erasure or key rotation.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
@@ -113,11 +100,10 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
 fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
-        let report = salvage(dir, &backup, args.id.as_ref())?;
-        output::print(&format!("{}{}", describe_copy(&backup), describe_salvage(&report)));
-        print_other_nodes_advice();
-        let ledger = report.ledger;
-        return Ok(RecoveryReport::recovered(ledger.head.records, ledger.lost.len(), &backup));
+        let recovered = accept_corruption(dir, &backup)?;
+        let report = report_recovery(&recovered);
+        print_wrapped(LOSS_ADVICE);
+        return Ok(report);
     }
     let survivor = SurvivingNode::open(dir)?;
     output::print(&describe(dir, &survivor));
@@ -128,76 +114,35 @@ fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
-        print_other_nodes_advice();
+        print_wrapped(OTHER_NODES_ADVICE);
         output::print("dry run: nothing was changed\n");
         let records = survivor.summary.records;
-        return Ok(RecoveryReport {
-            recovered: false,
-            records,
-            known_lost_records: 0,
-            backup: None,
-        });
+        return Ok(RecoveryReport { recovered: false, records, backup: None });
     }
     ensure!(
         args.majority_is_lost,
         "nothing was changed; if the others will never come back, use --majority-is-lost"
     );
-    let node = survivor.identity.node.clone();
-    let recovered = survivor.recover(&backup)?;
+    Ok(report_recovery(&survivor.recover(&backup)?))
+}
+
+/// Prints the result of a recovery, and returns it for `--json`.
+fn report_recovery(recovered: &recover::RecoveryReport) -> RecoveryReport {
+    let recover::RecoveryReport { node, cluster, backup, summary } = recovered;
     output::print(&format!(
-        "{}{node} is the only member of cluster {}, with {}; start it as before\n",
-        describe_copy(&recovered.backup),
-        recovered.cluster,
-        counted(recovered.summary.records, "record")
+        "copied to {}; delete the copy when you no longer need it\n\
+         {node} is the only member of cluster {cluster}, with {}; start it as before\n",
+        backup.escaped(),
+        counted(summary.records, "record")
     ));
-    print_other_nodes_advice();
-    Ok(RecoveryReport::recovered(recovered.summary.records, 0, &recovered.backup))
+    print_wrapped(OTHER_NODES_ADVICE);
+    let backup = Some(backup.to_string_lossy().into_owned());
+    RecoveryReport { recovered: true, records: summary.records, backup }
 }
 
-fn print_other_nodes_advice() {
-    let lines = term::wrapped(OTHER_NODES_ADVICE, term::columns().unwrap_or(WIDTH), 0);
+fn print_wrapped(text: &str) {
+    let lines = term::wrapped(text, term::columns().unwrap_or(WIDTH), 0);
     output::print(&(lines.join("\n") + "\n"));
-}
-
-fn describe_copy(backup: &Path) -> String {
-    format!("copied to {}; delete the copy when you no longer need it\n", backup.escaped())
-}
-
-fn describe_salvage(report: &SalvageReport) -> String {
-    let SalvageReport { node, cluster, ledger, .. } = report;
-    let lost = ledger.lost.len();
-    let unchanged = ledger.unchanged_records;
-    let is_count_exact = report.has_last_write && ledger.has_old_head;
-    let ids = ledger.lost.iter().flatten();
-    let mut lines: Vec<String> = ids.map(|id| format!("lost record {id}")).collect();
-    if lines.len() < lost {
-        lines.push(format!("lost records with unknown ids: {}", lost - lines.len()));
-    }
-    let lost_key = |id| format!("lost watermark key {id}: its watermarks cannot be detected");
-    lines.extend(ledger.lost_keys.iter().map(lost_key));
-    if report.lost_secret {
-        lines.push("lost the cluster secret, and made a new one; old backups need the old".into());
-    }
-    let at_least = if is_count_exact { "" } else { "at least " };
-    lines.push(format!("records: {} kept, {at_least}{lost} lost", ledger.head.records));
-    if !is_count_exact {
-        lines.push(
-            "the newest records and keys may be lost: the last writes cannot be verified".into(),
-        );
-    }
-    lines.push(format!("watermark keys: {} kept", ledger.keys));
-    let change = match unchanged == ledger.old_records {
-        true => format!("unchanged up to record {unchanged}"),
-        false => format!("changed after record {unchanged}, so later heads no longer verify"),
-    };
-    lines.push(format!("hash chain: {change}\nhead: {}", ledger.head.hash));
-    lines.push(format!("{node} is the only member of cluster {cluster}; start it as before"));
-    if lost > 0 || !is_count_exact || !ledger.lost_keys.is_empty() {
-        lines.push(
-            "then add what is missing from your newest backup: stegcluster backup restore".into(),
-        );
-    }
-    lines.join("\n") + "\n"
 }
 
 fn describe(dir: &Path, survivor: &SurvivingNode) -> String {

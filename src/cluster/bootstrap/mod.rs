@@ -147,11 +147,11 @@ impl Bootstrap {
 
 /// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a
 /// copy of the generated secret. Blocks on the disk.
-pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
+fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
     load_json::<FounderState>(&data_dir.join(BOOTSTRAP_FILE)).ok()??.chosen
 }
 
-/// Returns true if the cluster is known to have used the secret of [`stored_config`]. Blocks on the disk.
+/// Returns true if the cluster is known to have used the secret of its bootstrap config. Blocks on the disk.
 pub fn has_used_stored_secret(data_dir: &Path) -> bool {
     matches!(
         load_json(&data_dir.join(BOOTSTRAP_FILE)),

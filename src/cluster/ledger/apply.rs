@@ -40,15 +40,6 @@ impl<'a> Applier<'a> {
     /// # Errors
     /// The store failed. A rejected command is not an error: its [`Outcome`] reports that.
     pub fn apply(&mut self, command: Command) -> Result<Outcome, StoreError> {
-        let keys = self.state.watermark_keys.len();
-        let outcome = self.execute(command)?;
-        if self.state.watermark_keys.len() != keys {
-            self.state.save_copy(&mut self.batch)?;
-        }
-        Ok(outcome)
-    }
-
-    fn execute(&mut self, command: Command) -> Result<Outcome, StoreError> {
         match command {
             Command::Put { record } => self.put(record),
             Command::Restore { record } => self.restore(record),

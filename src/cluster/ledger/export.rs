@@ -154,7 +154,6 @@ impl StagedLedger {
         let state = self.state;
         let previous = LedgerState::load(reader)?.generation;
         state.save(&mut batch)?;
-        state.save_copy(&mut batch)?;
         delete_generations(&mut batch, previous, previous + 1);
         Ok(batch)
     }

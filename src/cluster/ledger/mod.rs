@@ -12,7 +12,6 @@ pub mod listing;
 pub mod membership;
 pub mod query;
 pub mod restore;
-pub mod salvage;
 pub mod state;
 mod test_runs;
 
@@ -46,7 +45,7 @@ pub(crate) mod keys {
     const TOMBSTONE: u8 = b'E';
     /// The saved segments of [`super::index`].
     const INDEX_SEGMENT: u8 = b'I';
-    // Do not reuse `l`: versions up to 0.4.0 wrote such keys, which nothing reads.
+    // Do not reuse `l` or `S`: versions up to 0.5.0 wrote such keys, which nothing reads.
     /// The index for [`super::listing`].
     const LISTING: u8 = b'q';
 
@@ -58,11 +57,6 @@ pub(crate) mod keys {
     /// Returns the end of the range of keys that start with `prefix`.
     pub(super) fn range_end(prefix: &[u8]) -> Vec<u8> {
         prefix_end(prefix).expect("our prefixes contain a letter, which is below 255")
-    }
-
-    /// Returns the key of the second copy of the ledger's state.
-    pub fn state_copy(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), b"S"].concat()
     }
 
     /// Returns the common prefix of all record keys.

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{FORMAT_PREVIOUS, InstanceUuid, RaftId};
 
 use super::chain::{ChainHead, head_at};
-use super::keys;
 use super::membership::{Membership, MembershipTable};
 use crate::store::{Batch, Column, Reader, StoreError, load};
 use crate::view::Member;
@@ -36,7 +35,7 @@ pub struct LedgerState {
     pub(super) next_raft_id: RaftId,
     /// Empty since format 4, but version 0.4.0 requires it.
     pub(super) assigned: BTreeMap<InstanceUuid, serde_json::Value>,
-    /// Empty since format 4. The state's second copy may be older than that.
+    /// Empty since format 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) retired: BTreeSet<RaftId>,
     /// The cluster's data format version, which every member supports. 0 until a leader has
@@ -53,7 +52,7 @@ fn is_zero(version: &u32) -> bool {
     *version == 0
 }
 
-pub(super) const STATE_KEY: &[u8] = b"ledger/state";
+const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {
     /// Loads the state, or returns the default for an empty store.
@@ -107,12 +106,5 @@ impl LedgerState {
     /// Adds the state to `batch`. Fails only if it cannot be serialized.
     pub fn save(&self, batch: &mut Batch) -> Result<(), StoreError> {
         batch.put_json(Column::Meta, STATE_KEY, "the ledger's state", self)
-    }
-
-    /// Adds a second copy of the state to `batch`, for [`super::salvage`]. Call this whenever the
-    /// watermark keys change. The copy is in another column, and therefore in another table.
-    pub(super) fn save_copy(&self, batch: &mut Batch) -> Result<(), StoreError> {
-        let key = keys::state_copy(self.generation);
-        batch.put_json(Column::Ledger, key, "the ledger's state", self)
     }
 }

@@ -195,10 +195,7 @@ mod tests {
         let mut entries = Vec::new();
         let mut add = |key: &[u8], value: &[u8]| {
             let key = [keys::generation(0).as_slice(), &key[size_of::<u32>()..]].concat();
-            // The copy of the state differs between nodes.
-            if key != keys::state_copy(0) {
-                entries.push([key.as_slice(), value].concat());
-            }
+            entries.push([key.as_slice(), value].concat());
             ControlFlow::Continue(())
         };
         store.scan(Column::Ledger, &[], &[u8::MAX], &mut add).unwrap();

@@ -8,15 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::store::CarvedEntry;
 use openraft::entry::RaftEntry;
-use openraft::vote::RaftLeaderId as _;
 use openraft::{EntryPayload, Membership};
 use stegcluster_api::ident::{FORMAT, LogPosition, Term};
 
 use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
 use super::members::to_node;
-use super::state_machine::{AppliedState, POSITION_KEY};
+use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
 use super::view::members_of;
 use crate::ledger::Command;
@@ -156,76 +154,9 @@ fn sole_member(
     Ok(batch)
 }
 
-/// Collects Raft's state from the carved entries of a corrupt store.
-#[derive(Debug, Default)]
-pub struct RaftSalvage {
-    membership: StoredMembership,
-    applied: u64,
-    committed: u64,
-    /// The indexes of the intact log entries.
-    indexes: BTreeSet<u64>,
-}
-
-impl RaftSalvage {
-    /// Adds an entry. Returns its index and command if it is a log entry with a command.
-    pub fn add_entry(&mut self, entry: CarvedEntry<'_>) -> Option<(u64, Command)> {
-        let found = match (entry.column, entry.key) {
-            (Column::Meta, POSITION_KEY) => {
-                let state: AppliedState = serde_json::from_slice(entry.value).ok()?;
-                self.applied = self.applied.max(state.applied?.index());
-                state.membership
-            }
-            (Column::Meta, COMMITTED_KEY) => {
-                let committed: LogId = serde_json::from_slice(entry.value).ok()?;
-                self.committed = self.committed.max(committed.index());
-                return None;
-            }
-            (Column::Log, _) => {
-                let Entry { log_id, payload } = serde_json::from_slice(entry.value).ok()?;
-                self.indexes.insert(log_id.index());
-                match payload {
-                    EntryPayload::Blank => return None,
-                    EntryPayload::Normal(command) => return Some((log_id.index(), command)),
-                    EntryPayload::Membership(found) => StoredMembership::new(Some(log_id), found),
-                }
-            }
-            _ => return None,
-        };
-        if found.log_id() > self.membership.log_id() {
-            self.membership = found;
-        }
-        None
-    }
-
-    /// Returns true if an entry is lost that was not applied yet, so that the ledger has no trace
-    /// of it.
-    pub fn lost_unapplied_entry(&self) -> bool {
-        let last = self.indexes.last().map_or(0, |last| *last).max(self.committed);
-        (self.applied + 1..=last).any(|index| !self.indexes.contains(&index))
-    }
-
-    /// Returns the members of the old cluster. Empty if no membership survived.
-    pub fn members(&self) -> Vec<Member> {
-        members_of(self.membership.membership())
-    }
-
-    /// Returns the Raft state for a new store that has only a ledger, with `me` as the only member.
-    /// Terms start again, so the node needs a new cluster id.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub fn rebuild(&self, reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
-        let vote = Vote::new(1, me.raft_id.0);
-        // The log starts as purged, so that a new member receives the ledger as a snapshot.
-        let last = LogId::new(vote.leader_id.to_committed(), 1);
-        let mut batch = sole_member(LedgerState::load(reader)?, &self.members(), me, last)?;
-        batch.put_json(Column::Meta, VOTE_KEY, "the vote", &vote)?;
-        Ok(batch)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use openraft::vote::RaftLeaderId as _;
     use stegcluster_fixtures::records::record;
 
     use stegcluster_api::ident::RaftId;
@@ -288,17 +219,6 @@ mod tests {
         assert_eq!(inspect(&store).unwrap(), after);
         let ledger = Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
-    }
-
-    #[test]
-    fn salvage_notices_a_lost_unapplied_entry() {
-        let (store, mut salvage) = (survivor(), RaftSalvage::default());
-        for (index, is_lost) in [(0, false), (2, true), (1, false)] {
-            let key = &key(index);
-            let value = &store.get(Column::Log, key).unwrap().unwrap();
-            salvage.add_entry(CarvedEntry { column: Column::Log, key, value, order: 0 });
-            assert_eq!(salvage.lost_unapplied_entry(), is_lost);
-        }
     }
 
     #[test]

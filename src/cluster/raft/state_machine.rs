@@ -29,7 +29,7 @@ use crate::observe::metrics::Metrics;
 use crate::store::{Batch, Column, Reader, Store, StoreError, WriteDurability, load};
 use crate::view::publish;
 
-pub(super) const POSITION_KEY: &[u8] = b"raft/applied";
+const POSITION_KEY: &[u8] = b"raft/applied";
 
 /// The maximum number of commands that are applied in one batch.
 const APPLY_MAX: usize = 1024;

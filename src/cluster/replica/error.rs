@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use stegcluster_api::machine::{REJOIN_ADVICE, outdated_advice};
-use stegcluster_config::datadir::{DataDirError, is_disk_full};
+use stegcluster_config::datadir::{DataDirError, is_disk_full, restore_advice};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
 use stegcluster_platform::executable::shell_word;
@@ -60,10 +60,10 @@ pub enum NodeError {
     MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
     #[error(
-        "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
-         from, so the node does not start, and leaves the directory unchanged. Keep the readable \
-         data: stegcluster recover --data-dir {dir} --accept-corruption. Or restore a backup \
-         into a new ledger (start-over, serve --init, backup restore)", dir = dir.display()
+        "{dir}: this node's data is corrupt or lost ({cause}); without peers, it does not start, and \
+         leaves its files alone. {restore}. If only the last writes are missing, `stegcluster recover \
+         --data-dir {dir} --accept-corruption` keeps the rest, but acknowledged records may be lost",
+        restore = restore_advice(dir), dir = dir.display()
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.

@@ -33,20 +33,14 @@ pub fn add_checksum(column: Column, key: &[u8], value: &[u8]) -> Vec<u8> {
 /// # Errors
 /// The stored value has changed, or has no checksum.
 pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8]> {
-    intact_value(column, key, stored).ok_or_else(|| {
-        let key = key.escape_ascii();
-        let cause = format!("checksum mismatch in column {}, key {key}", column.name());
-        StoreError::corrupt("a value", cause)
-    })
-}
-
-/// Like [`verify`], but without the cost of an error message.
-pub fn intact_value<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
-    let (crc, value) = stored.strip_prefix(&[MAGIC])?.split_first_chunk()?;
-    if *crc != checksum(column, key, value) {
-        return None;
+    if let Some((crc, value)) = stored.strip_prefix(&[MAGIC]).and_then(<[u8]>::split_first_chunk)
+        && *crc == checksum(column, key, value)
+    {
+        return Ok(value);
     }
-    Some(value)
+    let key = key.escape_ascii();
+    let cause = format!("checksum mismatch in column {}, key {key}", column.name());
+    Err(StoreError::corrupt("a value", cause))
 }
 
 #[cfg(test)]

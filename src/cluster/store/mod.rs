@@ -4,7 +4,7 @@
 //! simulations. Both are independent of Raft and the ledger. Begin with the traits [`Reader`] and
 //! [`Store`].
 
-pub mod checksum;
+mod checksum;
 mod disk;
 mod log_writer;
 mod memory;
@@ -198,16 +198,6 @@ pub enum WriteDurability {
     /// In the page cache: the write survives a crash of the process, but not a power cut. It
     /// becomes durable with the next synced write. Writes always become durable in order.
     Buffered,
-}
-
-/// A key and value that were once written to the store. They may have been overwritten or deleted.
-#[derive(Debug, Clone, Copy)]
-pub struct CarvedEntry<'a> {
-    pub column: Column,
-    pub key: &'a [u8],
-    pub value: &'a [u8],
-    /// Higher for later writes. Only a hint: it has no checksum, and a compaction may zero it.
-    pub order: u64,
 }
 
 /// Called for each key and value of a scan. `Break` ends the scan.

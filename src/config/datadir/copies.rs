@@ -6,15 +6,14 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
 use stegcluster_platform::clock;
 
 use super::{
-    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SALVAGE_DIR, files,
-    io_error, quarantine,
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, files, io_error,
+    quarantine,
 };
 
 /// The file that lists the absolute paths of the copies, one per line.
@@ -23,7 +22,6 @@ const COPIES_FILE: &str = "copies.txt";
 const RECOVER_INFIX: &str = ".before-recover-";
 /// Separates a directory's former name from the time at which `start-over` set it aside.
 pub const START_OVER_INFIX: &str = ".old-";
-const SECTOR_BYTES: usize = 4096;
 
 /// Returns the absolute paths of all old copies of the store that still exist: quarantine
 /// directories, and copies that `recover` made. Blocks on the disk.
@@ -33,7 +31,6 @@ const SECTOR_BYTES: usize = 4096;
 pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let data_dir = data_dir.canonicalize()?;
     let mut copies = BTreeSet::from_iter(quarantine::list(&data_dir)?);
-    copies.insert(data_dir.join(SALVAGE_DIR));
     let listed = match fs::read(data_dir.join(COPIES_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed?,
@@ -122,7 +119,7 @@ fn unused_path(data_dir: &Path, infix: &str) -> PathBuf {
 }
 
 /// Copies a locked data directory durably to the new, private directory `to`, which [`old_copies`]
-/// then lists. Unreadable sectors are copied as zeros.
+/// then lists.
 ///
 /// # Errors
 /// `to` exists, or a disk failed.
@@ -150,25 +147,11 @@ fn copy_entries(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
             fs::create_dir(&target)?;
             copy_entries(&source, &target, root)?;
         } else {
-            copy_file(&File::open(source)?, File::create(target)?)?;
+            fs::copy(source, &target)?;
+            File::open(target)?.sync_all()?;
         }
     }
     File::open(to)?.sync_all()
-}
-
-fn copy_file(from: &File, mut to: File) -> io::Result<()> {
-    let metadata = from.metadata()?;
-    let mut sector = [0; SECTOR_BYTES];
-    to.set_permissions(metadata.permissions())?;
-    for at in (0..metadata.len()).step_by(SECTOR_BYTES) {
-        let sector = &mut sector[..(metadata.len() - at).min(SECTOR_BYTES as u64) as usize];
-        match from.read_exact_at(sector, at) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => sector.fill(0),
-            read => read?,
-        }
-        to.write_all(sector)?;
-    }
-    to.sync_all()
 }
 
 #[cfg(test)]

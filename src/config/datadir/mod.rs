@@ -15,7 +15,6 @@
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
 //! | `copies.txt` | the paths of the copies that `recover` made |
-//! | `salvage/` | the new store, while `recover` builds it |
 //!
 //! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
 //! sorted keys.
@@ -24,7 +23,6 @@ mod copies;
 #[cfg_attr(feature = "simulation", path = "files_sim.rs")]
 mod files;
 mod quarantine;
-mod salvage;
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -37,6 +35,7 @@ use serde_json::Value;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, InstanceUuid, NodeName, RaftId};
 use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_platform::clock;
+use stegcluster_platform::executable::shell_word;
 
 /// The lock file, which contains the running node's process id.
 pub const LOCK_FILE: &str = "LOCK";
@@ -58,8 +57,6 @@ pub const DURABLE_SEQ_FILE: &str = "store.seq";
 pub const MARKER_FILE: &str = "corrupt.json";
 /// The identity that the node had when a peer proved that its data is from before that peer joined.
 const OUTDATED_FILE: &str = "outdated.json";
-/// The subdirectory in which `recover` builds a new store.
-pub const SALVAGE_DIR: &str = "salvage";
 /// The parent of the default data directories, below the user's directory for data.
 pub const USER_NODES_PARENT: &str = "stegcluster";
 /// A directory at the root of a file system. A data directory that is a mount point may contain it.
@@ -69,7 +66,6 @@ pub use copies::{
     START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
 };
 pub use quarantine::QuarantinedDir;
-pub use salvage::CorruptDir;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
@@ -93,9 +89,8 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
-         {REJOIN_ADVICE}. Otherwise run \
-         stegcluster recover --data-dir {path} --accept-corruption", path = path.display()
+        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
+         {REJOIN_ADVICE}. {}", path.display(), restore_advice(path)
     )]
     NoIdentity { path: PathBuf },
     #[error(
@@ -142,6 +137,16 @@ pub enum DataDirError {
     Corrupt { path: PathBuf, cause: String },
     #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
     Io { action: &'static str, path: PathBuf, cause: io::Error },
+}
+
+/// Returns a sentence with the steps that replace the ledger of a single node in `dir` by a backup.
+pub fn restore_advice(dir: &Path) -> String {
+    let dir = shell_word(&dir.to_string_lossy());
+    format!(
+        "To restore a backup, run `stegcluster start-over --data-dir {dir}`, start the node with \
+         `serve --init` and its usual flags, and run `stegcluster backup restore FILE \
+         --cluster-secret-file SECRET` with the old {SECRET_FILE}"
+    )
 }
 
 /// Returns true if a write failed because the disk or the user's quota is full.
@@ -224,17 +229,35 @@ impl DataDir {
         }
         match quarantine::load(path)? {
             Some(marker) if !marker.has_rejoined(&identity) => Err(corrupt(path, marker.cause)),
-            marker => {
-                let marker = Mutex::new(marker);
-                let identity = Mutex::new(identity);
-                Ok(Self {
-                    path: path.to_owned(),
-                    _lock: lock,
-                    marker,
-                    identity,
-                    saving: Mutex::default(),
-                })
-            }
+            marker => Ok(Self::new(path, lock, identity, marker)),
+        }
+    }
+
+    /// Opens and locks an existing data directory, even if it is marked as corrupt. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The directory is locked, has a newer format, or has no readable identity.
+    pub fn open_corrupt(path: &Path) -> Result<Self> {
+        let not_data_dir = || DataDirError::NotDataDir { path: path.to_owned() };
+        // Check before locking, so that no lock file is created in an unrelated directory.
+        Self::peek(path)?.ok_or_else(not_data_dir)?;
+        let lock = files::lock(path)?;
+        let identity = Self::peek(path)?.ok_or_else(not_data_dir)?;
+        Ok(Self::new(path, lock, identity, None))
+    }
+
+    fn new(
+        path: &Path,
+        lock: files::Lock,
+        identity: Identity,
+        marker: Option<quarantine::CorruptionMarker>,
+    ) -> Self {
+        Self {
+            path: path.to_owned(),
+            _lock: lock,
+            marker: Mutex::new(marker),
+            identity: Mutex::new(identity),
+            saving: Mutex::default(),
         }
     }
 
@@ -248,6 +271,16 @@ impl DataDir {
     /// The disk failed.
     pub fn mark_corrupt(path: &Path, cause: &str) -> Result<()> {
         quarantine::mark_corrupt(path, cause)
+    }
+
+    /// Deletes the corruption marker, so that the node starts with its data again. Blocks on the disk.
+    ///
+    /// # Errors
+    /// There is no marker, or the disk failed.
+    pub fn unmark_corrupt(&self) -> Result<()> {
+        let marker = self.path.join(MARKER_FILE);
+        std::fs::remove_file(&marker).map_err(io_error("delete", &marker))?;
+        files::sync_dir(&self.path)
     }
 
     /// Returns the quarantine directory of a node that has rejoined its cluster, and has not created

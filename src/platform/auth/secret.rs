@@ -190,8 +190,8 @@ impl SecretText {
     /// The file cannot be read, or is corrupt.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         Self::from_file(&super::read(file)?).ok_or_else(|| {
-            let cause = "it is corrupt; copy it from the data directory of another member, or on \
-                         a single node, run stegcluster recover --accept-corruption";
+            let cause = "it is corrupt; copy it from the data directory of another member, or from \
+                         where you keep it with your backups";
             CredentialError::unusable(file, cause)
         })
     }

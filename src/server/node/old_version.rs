@@ -72,10 +72,9 @@ fn has_solo_records(store: &dyn Reader) -> Result<bool, StoreError> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use stegcluster_cluster::store::{Batch, WriteDurability};
+    use stegcluster_cluster::store::{Batch, Store as _, WriteDurability};
     use stegcluster_fixtures::records::record;
 
-    use super::super::recovery::recover::{OpenMode, open};
     use super::*;
 
     fn is_refused_after(change: impl FnOnce(&DataDir)) -> bool {
@@ -88,7 +87,8 @@ mod tests {
         is_refused_after(|datadir| {
             let mut batch = Batch::default();
             batch.put_json(column, key, "", value).unwrap();
-            let store = open(&datadir.store(), OpenMode::Create).unwrap();
+            let store = RocksStore::open(&datadir.store()).unwrap();
+            let store = WatchedStore::new(store, Disk::default());
             store.write(batch, WriteDurability::Synced).unwrap();
         })
     }

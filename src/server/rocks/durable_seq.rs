@@ -52,6 +52,11 @@ impl DurableSeq {
     pub fn may_be_stale(&self) -> bool {
         self.boot.is_none() || self.boot != boot_id()
     }
+
+    /// Keeps only the size of the manifest, so that any write to the log counts as unsynced.
+    pub fn without_writes(self) -> Self {
+        Self { manifest: self.manifest, ..Self::default() }
+    }
 }
 
 /// Returns the kernel's id of the current boot.

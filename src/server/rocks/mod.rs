@@ -17,7 +17,6 @@
 //! (`avoid_flush_during_recovery` is off). After a failed fsync, the kernel's cache may contain
 //! bytes that are not on the disk, so a readable log is not necessarily durable.
 
-mod carve;
 mod durable_seq;
 mod file_watch;
 #[cfg(test)]
@@ -38,14 +37,13 @@ use rocksdb::{
     LruCacheOptions, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-pub(crate) use self::carve::carve;
 pub(crate) use self::file_watch::require as require_file;
 use stegcluster_cluster::store::{
     Batch, Column, Reader, Result, Store, StoreError, Visitor, WriteDurability, WriteOp,
 };
 use stegcluster_platform::rt::sleep_blocking;
 
-use self::durable_seq::SeqFile;
+use self::durable_seq::{DurableSeq, SeqFile};
 use self::file_watch::{FileWatch, is_absent_or_truncated};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
@@ -147,8 +145,25 @@ impl RocksStore {
         if required.seq_file && durable.is_none() {
             return Err(missing_seq_file(&seq_path));
         }
-        wal::recover(dir, durable.as_ref(), || Self::first_live_log(dir))?;
         let create = !required.store && durable.is_none();
+        Self::open_checked(dir, durable.as_ref(), create)
+    }
+
+    /// Opens an existing store, even if its last synced writes are lost. From then on, nothing shows
+    /// that loss.
+    ///
+    /// # Errors
+    /// Same as [`Self::open`], except for [`StoreError::Lost`].
+    pub fn open_accepting_loss(dir: &Path) -> Result<Self> {
+        // The sequence file itself may be what is corrupt.
+        let durable = durable_seq::read(&durable_seq::path_for(dir)).unwrap_or_default();
+        Self::open_checked(dir, durable.map(DurableSeq::without_writes).as_ref(), false)
+    }
+
+    /// Opens the store, and checks that it has everything that `durable` records.
+    fn open_checked(dir: &Path, durable: Option<&DurableSeq>, create: bool) -> Result<Self> {
+        let stored_writes = || Ok(Self::open_intact_part(dir)?.db.latest_sequence_number());
+        wal::recover(dir, durable, || Self::first_live_log(dir), stored_writes)?;
         let (options, columns) =
             Self::options(create, DBRecoveryMode::TolerateCorruptedTailRecords);
         let db = DB::open_cf_descriptors(&options, dir, columns).map_err(store_error)?;
@@ -156,7 +171,7 @@ impl RocksStore {
         if let Some(durable) = durable.filter(|durable| durable.writes > found) {
             return Err(StoreError::Lost { expected: durable.writes, found });
         }
-        let seq_file = SeqFile::open(&seq_path, found)?;
+        let seq_file = SeqFile::open(&durable_seq::path_for(dir), found)?;
         let files = FileWatch::new(dir)
             .map_err(|error| StoreError::Io(format!("{}: {error}", dir.display())))?;
         Ok(Self { db: Arc::new(db), seq_file: Some(Mutex::new(seq_file)), files: Some(files) })
@@ -237,7 +252,7 @@ impl RocksStore {
             options.set_target_file_size_base(TABLE_BYTES);
             options.set_max_bytes_for_level_base(TABLE_BYTES);
             options.set_max_compaction_bytes(COMPACTION_RANGE_BYTES);
-            // `carve` needs uncompressed tables.
+            // Only uncompressed tables can be searched for a name, to check an erasure.
             options.set_compression_type(rocksdb::DBCompressionType::None);
             ColumnFamilyDescriptor::new(column.name(), options)
         });

@@ -137,6 +137,28 @@ fn torn_tail_is_data_loss_only_if_synced() {
 }
 
 #[test]
+fn store_with_lost_writes_is_unchanged_until_the_loss_is_accepted() {
+    // The log is emptied, or it ends within its first or its last record.
+    type Cut = fn(usize) -> usize;
+    let cuts: [(Cut, usize); 3] = [(|_| 0, 0), (|_| 30, 0), (|end| end - 30, 20)];
+    for (cut, kept) in cuts {
+        let dir = tempfile::tempdir().unwrap();
+        let copy = copy_after_kill(dir.path(), WriteDurability::Synced);
+        let log = newest_wal(&copy);
+        let bytes = fs::read(&log).unwrap();
+        let rest = &bytes[..cut(bytes.len())];
+        fs::write(&log, rest).unwrap();
+        let manifest = durable_seq::manifest(&copy);
+        assert!(matches!(RocksStore::open(&copy), Err(StoreError::Lost { expected: 21, .. })));
+        assert_eq!(fs::read(&log).unwrap(), rest);
+        assert_eq!(durable_seq::manifest(&copy), manifest);
+
+        drop(RocksStore::open_accepting_loss(&copy).unwrap());
+        assert_eq!(keys(&RocksStore::open(&copy).unwrap(), b"0", b"9").len(), kept);
+    }
+}
+
+#[test]
 fn wal_bit_flips_are_detected() {
     let dir = tempfile::tempdir().unwrap();
     let copy = copy_after_kill(dir.path(), WriteDurability::Synced);
@@ -320,6 +342,7 @@ fn truncated_manifest_does_not_delete_tables() {
     for size in 0..bytes.len() {
         fs::write(&manifest, &bytes[..size]).unwrap();
         assert!(RocksStore::open(&dir).is_err_and(|error| error.is_corruption()), "{size}");
+        assert!(RocksStore::open_accepting_loss(&dir).is_err(), "{size}");
     }
     fs::write(&manifest, bytes).unwrap();
     assert_eq!(RocksStore::open(&dir).unwrap().get(Column::Log, &[1]).unwrap(), Some(vec![2]));

@@ -54,6 +54,7 @@ const BATCH_HEADER_BYTES: usize = 12;
 
 /// Validates the manifest and the logs in `dir`, and truncates a torn tail. `durable` comes from
 /// the sequence file. `first_live` returns the number of the oldest log that is still needed.
+/// `stored_writes` returns the number of writes in the logs and tables, and changes nothing.
 ///
 /// # Errors
 /// The disk failed, something is corrupt, or synced writes are missing.
@@ -61,8 +62,18 @@ pub fn recover(
     dir: &Path,
     durable: Option<&DurableSeq>,
     first_live: impl FnOnce() -> Result<u64>,
+    stored_writes: impl FnOnce() -> Result<u64>,
 ) -> Result<()> {
-    let Some(TornTail { logs, at }) = check(dir, durable, first_live)? else { return Ok(()) };
+    let LogEnd { writes, torn } = check(dir, durable, first_live)?;
+    let expected = durable.map_or(0, |durable| durable.writes);
+    if writes < expected {
+        // The tables may have these writes. Find out before anything changes the files.
+        let found = stored_writes()?;
+        if found < expected {
+            return Err(StoreError::Lost { expected, found });
+        }
+    }
+    let Some(TornTail { logs, at }) = torn else { return Ok(()) };
     tracing::warn!(
         file = %logs[0].1.display(), byte = at,
         "a crash left the end of the log incomplete; this part was never synced and is removed"
@@ -70,18 +81,25 @@ pub fn recover(
     truncate(dir, &logs, at).map_err(|error| StoreError::from_io(dir, &error))
 }
 
+/// Where the complete records of the log end.
+struct LogEnd {
+    /// The sequence number of the last write, or 0 if the log has none.
+    writes: u64,
+    torn: Option<TornTail>,
+}
+
 /// The unsynced end of the log: from byte `at` of the first file to the end of the last file.
-pub struct TornTail {
+struct TornTail {
     logs: Vec<(u64, PathBuf)>,
     at: usize,
 }
 
-/// Like [`recover`], but changes nothing, and returns the torn tail.
-pub fn check(
+/// Like [`recover`], but changes nothing, and reads only the logs and the manifest.
+fn check(
     dir: &Path,
     durable: Option<&DurableSeq>,
     first_live: impl FnOnce() -> Result<u64>,
-) -> Result<Option<TornTail>> {
+) -> Result<LogEnd> {
     let failed = |error| StoreError::from_io(dir, &error);
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
     check_manifest(dir, durable)?;
@@ -93,7 +111,8 @@ pub fn check(
         logs.retain(|(number, _)| *number >= first);
     }
     // The sequence number of the next write, if known.
-    let mut next = None;
+    let mut next: Option<u64> = None;
+    let mut torn = None;
     for (index, (_, log)) in logs.iter().enumerate() {
         let bytes = fs::read(log).map_err(failed)?;
         let zeros = |sector: &[u8]| sector.len() == SECTOR_BYTES && sector.iter().all(|b| *b == 0);
@@ -126,9 +145,10 @@ pub fn check(
         if let Some(found) = next.map(|next| next - 1).filter(|found| *found < expected) {
             return Err(StoreError::Lost { expected, found });
         }
-        return Ok(Some(TornTail { logs: logs[index..].to_vec(), at }));
+        torn = Some(TornTail { logs: logs[index..].to_vec(), at });
+        break;
     }
-    Ok(None)
+    Ok(LogEnd { writes: next.map_or(0, |next| next.saturating_sub(1)), torn })
 }
 
 /// Checks that no fragment in `dir` has a recycled-log type. RocksDB hangs if such a fragment
@@ -142,48 +162,23 @@ pub fn check_types(dir: &Path) -> Result<()> {
     for path in logs.chain(manifest(dir).map(|(name, _)| dir.join(name))) {
         // A running node may have deleted the file.
         let Ok(bytes) = fs::read(&path) else { continue };
-        if fragments(&bytes).any(|(kind, _)| RECYCLED.contains(&kind)) {
+        if fragment_types(&bytes).any(|kind| RECYCLED.contains(&kind)) {
             return Err(corrupt(&path, "a record has an invalid type".to_owned()));
         }
     }
     Ok(())
 }
 
-/// Returns the type and data of each fragment, without validation. Truncated data is `None`.
-fn fragments(log: &[u8]) -> impl Iterator<Item = (u8, Option<&[u8]>)> {
+/// Returns the type of each fragment, without validation.
+fn fragment_types(log: &[u8]) -> impl Iterator<Item = u8> {
     log.chunks(BLOCK_BYTES).flat_map(|mut block| {
         std::iter::from_fn(move || {
             let (header, rest) = block.split_first_chunk::<HEADER_BYTES>()?;
             let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
             block = rest.get(length..).unwrap_or_default();
-            Some((header[TYPE_OFFSET], rest.get(..length)))
+            Some(header[TYPE_OFFSET])
         })
     })
-}
-
-/// Returns the sequence number of the last complete write in a possibly corrupt log, or 0.
-pub fn last_sequence(log: &[u8]) -> u64 {
-    let mut range = None;
-    let mut last = 0;
-    for (kind, data) in fragments(log) {
-        // No write ends with so many zeros, but a lost sector does.
-        let Some(data) = data.filter(|data| !data.ends_with(&[0; 16])) else { continue };
-        if matches!(kind, FULL | FIRST) {
-            range = data.get(..BATCH_HEADER_BYTES).and_then(sequence_range);
-        }
-        if matches!(kind, FULL | LAST)
-            && let Some((_, next)) = range
-        {
-            last = next.saturating_sub(1);
-        }
-    }
-    last
-}
-
-/// Removes the header at the start of each block, which makes the data of every record contiguous.
-pub fn join_fragments(log: &[u8]) -> Vec<u8> {
-    let blocks = log.chunks(BLOCK_BYTES).filter_map(|block| block.get(HEADER_BYTES..));
-    blocks.collect::<Vec<_>>().concat()
 }
 
 fn corrupt(log: &Path, cause: String) -> StoreError {
@@ -339,7 +334,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let paths = ["000009.log", "000010.log"].map(|name| dir.path().join(name));
         paths.iter().zip(logs).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
-        let result = recover(dir.path(), durable, || Ok(0));
+        let result = recover(dir.path(), durable, || Ok(0), || Ok(0));
         let after = paths.map(|path| fs::read(path).unwrap());
         if result.is_err() {
             assert_eq!(after, logs, "a rejected log stays unchanged");
@@ -411,8 +406,8 @@ mod tests {
         {
             fs::write(dir.path().join(name), bytes).unwrap();
             let durable = after_sigkill(0);
-            assert_eq!(recover(dir.path(), Some(&durable), || Ok(0)).is_ok(), after_kill);
-            assert_eq!(recover(dir.path(), None, || Ok(0)).is_ok(), after_power_cut);
+            assert_eq!(recover(dir.path(), Some(&durable), || Ok(0), || Ok(0)).is_ok(), after_kill);
+            assert_eq!(recover(dir.path(), None, || Ok(0), || Ok(0)).is_ok(), after_power_cut);
         }
     }
 }

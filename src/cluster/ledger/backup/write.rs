@@ -59,8 +59,8 @@ impl Ledger {
     }
 }
 
-/// Returns erasure records for the erased fields that have none. An interrupted restore or a
-/// salvage can leave such fields.
+/// Returns erasure records for the erased fields that have none. An interrupted restore can
+/// leave such fields, and so could `recover` up to version 0.5.0.
 fn missing_erasures(mut unlisted: UnlistedErasures, template: &Record) -> Vec<Record> {
     let take = |ids: &mut BTreeMap<_, _>| {
         std::iter::from_fn(|| ids.pop_first()).map(|(id, _)| id).take(Erasure::IDS_MAX).collect()

@@ -1,5 +1,5 @@
 //! Turns one stopped node into a new cluster, after a permanent loss of quorum.
-//! Begin with [`SurvivingNode`]. For a corrupt data directory, see [`super::salvage`].
+//! Begin with [`SurvivingNode`]. For a node that has lost its last writes, see [`accept_corruption`].
 //!
 //! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
 //! cannot vote in the new one, and get no messages from it.
@@ -13,16 +13,17 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use stegcluster_api::ident::ClusterUuid;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_cluster::bootstrap;
 use stegcluster_cluster::ledger::export::export;
 use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
+use stegcluster_cluster::store::{Column, Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
+use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy, restore_advice};
 
 use crate::node::old_version;
+use crate::rocks::{RequiredFiles, RocksStore};
 
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
@@ -34,6 +35,7 @@ pub struct SurvivingNode {
 /// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveryReport {
+    pub node: NodeName,
     pub cluster: ClusterUuid,
     /// A copy of the directory from before the recovery.
     pub backup: PathBuf,
@@ -43,28 +45,24 @@ pub struct RecoveryReport {
 /// Why a directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
-    NoCluster { node: String },
     #[error("{node} never belonged to a cluster, so it has no ledger; {} may be deleted", dir.display())]
     NoLedger { node: String, dir: PathBuf },
     #[error("{node} was removed, or has not finished joining; recover from another node")]
     NotMember { node: String },
     #[error("no leader has ever reached {node}, so it has no records; recover from another node")]
     NeverReached { node: String },
-    #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
+    #[error("{node} is already a single-node cluster; start it")]
     SingleNode { node: String },
-    #[error(
-        "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
-        dir.display()
-    )]
-    Unrecoverable { dir: PathBuf, cause: StoreError },
+    #[error("{}: the data is beyond repair ({cause}). {}", dir.display(), restore_advice(dir))]
+    Unrecoverable { dir: PathBuf, cause: String },
     #[error("the directory cannot be copied to {}: {cause}; see --backup", to.display())]
     Backup { to: PathBuf, cause: io::Error },
     #[error("{} belongs to user {uid}; run this command with sudo -u '#{uid}'", dir.display())]
     OtherUser { dir: PathBuf, uid: u32 },
-    #[error("{} is unreadable; give the node's name with --id", .0.display())]
-    UnknownName(PathBuf),
-    #[error("{0}; to keep the readable records, use --accept-corruption")]
+    #[error(
+        "{0}. Recover from another node, or restore a backup. If only the last writes are missing, \
+         --accept-corruption keeps the rest, but acknowledged records may be lost"
+    )]
     Corrupt(String),
     #[error(transparent)]
     Node(NodeError),
@@ -89,9 +87,7 @@ impl SurvivingNode {
         let identity =
             identity.ok_or_else(|| DataDirError::NotDataDir { path: path.to_owned() })?;
         let datadir = DataDir::open(path, &identity.node)?;
-        if identity.cluster_uuid.is_none() {
-            return Err(RecoverError::NoCluster { node: identity.node.to_string() });
-        }
+        check_has_ledger(&datadir)?;
         let summary = open(&datadir.store(), OpenMode::Read).and_then(|store| verify(&*store));
         let summary = summary.map_err(|cause| store_error(&datadir, cause))?;
         let survivor = Self { datadir, identity, summary };
@@ -120,22 +116,78 @@ impl SurvivingNode {
     /// # Errors
     /// The disk failed. If the copy is incomplete, nothing is changed.
     pub fn recover(self, backup: &Path) -> Result<RecoveryReport, RecoverError> {
-        let me = Member { voter: true, ..self.me()?.clone() };
-        copy(self.datadir.path(), backup)
-            .map_err(|cause| RecoverError::Backup { to: backup.to_owned(), cause })?;
-        let cluster = bootstrap::force_new_cluster(&self.datadir, &me)?;
-        let failed = |cause| store_error(&self.datadir, cause);
-        let opened = open(&self.datadir.store(), OpenMode::Write).map_err(failed)?;
-        let batch = rewrite(&*opened, &me).map_err(failed)?;
-        opened.write(batch, WriteDurability::Synced).map_err(failed)?;
-        let summary = inspect(&*opened).map_err(failed)?;
-        Ok(RecoveryReport { cluster, backup: backup.to_owned(), summary })
+        let me = self.me()?;
+        make_copy(&self.datadir, backup)?;
+        let store = open(&self.datadir.store(), OpenMode::Write);
+        let store = store.map_err(|cause| store_error(&self.datadir, cause))?;
+        make_only_member(&self.datadir, &*store, me, backup)
     }
+}
+
+/// Like [`SurvivingNode::recover`], but also for a single node, and even if the last synced writes
+/// are lost. Acknowledged records may be among them. All other data must be intact.
+///
+/// # Errors
+/// A node is using the directory, the disk failed, or the data has other corruption.
+pub fn accept_corruption(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
+    recover_with_loss(path, backup).map_err(|error| match error {
+        RecoverError::Corrupt(cause) => RecoverError::Unrecoverable { dir: path.to_owned(), cause },
+        error => error,
+    })
+}
+
+fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
+    check_owner(path)?;
+    old_version::refuse(path)?;
+    let datadir = DataDir::open_corrupt(path)?;
+    check_has_ledger(&datadir)?;
+    make_copy(&datadir, backup)?;
+    // Opening the store erases the evidence of the loss. So the node must not start unless all of
+    // the recovery succeeds.
+    DataDir::mark_corrupt(path, "a recovery has not finished")?;
+    let failed = |cause| store_error(&datadir, cause);
+    let store = open(&datadir.store(), OpenMode::WriteAcceptingLoss).map_err(failed)?;
+    let members = verify(&*store).map_err(failed)?.members;
+    let raft_id = datadir.identity().raft_id;
+    let Some(me) = members.iter().find(|member| Some(member.raft_id) == raft_id) else {
+        return Err(RecoverError::Corrupt("its list of members lacks this node".to_owned()));
+    };
+    let report = make_only_member(&datadir, &*store, me, backup)?;
+    datadir.unmark_corrupt()?;
+    Ok(report)
+}
+
+fn check_has_ledger(datadir: &DataDir) -> Result<(), RecoverError> {
+    let Identity { node, cluster_uuid, .. } = datadir.identity();
+    match cluster_uuid {
+        Some(_) => Ok(()),
+        None => Err(RecoverError::NoLedger { node: node.to_string(), dir: datadir.path().into() }),
+    }
+}
+
+fn make_copy(datadir: &DataDir, to: &Path) -> Result<(), RecoverError> {
+    copy(datadir.path(), to).map_err(|cause| RecoverError::Backup { to: to.to_owned(), cause })
+}
+
+/// Makes `me` the only member of a new cluster, with all entries of its log.
+fn make_only_member(
+    datadir: &DataDir,
+    store: &dyn Store,
+    me: &Member,
+    backup: &Path,
+) -> Result<RecoveryReport, RecoverError> {
+    let me = Member { voter: true, ..me.clone() };
+    let cluster = bootstrap::force_new_cluster(datadir, &me)?;
+    let failed = |cause| store_error(datadir, cause);
+    let batch = rewrite(store, &me).map_err(failed)?;
+    store.write(batch, WriteDurability::Synced).map_err(failed)?;
+    let summary = inspect(store).map_err(failed)?;
+    Ok(RecoveryReport { node: me.name, cluster, backup: backup.to_owned(), summary })
 }
 
 /// Checks every entry and the hash chain, and returns Raft's state. RocksDB finds a corrupt block
 /// only when it is read.
-pub(super) fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
+fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
     for column in Column::ALL {
         store.scan(column, &[], &[u8::MAX], &mut |_, _| ControlFlow::Continue(()))?;
     }
@@ -144,7 +196,7 @@ pub(super) fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
 }
 
 /// Fails if `path` belongs to another user, whose node could not read the files that we write.
-pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
+fn check_owner(path: &Path) -> Result<(), RecoverError> {
     match path.join(datadir::STORE_DIR).metadata().map(|metadata| metadata.uid()) {
         Ok(uid) if uid != rustix::process::geteuid().as_raw() => {
             Err(RecoverError::OtherUser { dir: path.to_owned(), uid })
@@ -154,22 +206,19 @@ pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum OpenMode {
+enum OpenMode {
     Read,
     Write,
-    Create,
+    WriteAcceptingLoss,
 }
 
-pub(crate) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
-    use stegcluster_cluster::store::{Disk, WatchedStore};
-
-    use crate::rocks::{RequiredFiles, RocksStore};
+fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
     let store = match mode {
         OpenMode::Read => RocksStore::open_read_only(dir)?,
         OpenMode::Write => {
             RocksStore::open_requiring(dir, RequiredFiles { store: true, seq_file: false })?
         }
-        OpenMode::Create => RocksStore::open(dir)?,
+        OpenMode::WriteAcceptingLoss => RocksStore::open_accepting_loss(dir)?,
     };
     Ok(Box::new(WatchedStore::new(store, Disk::default())))
 }

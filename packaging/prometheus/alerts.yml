@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free space"
-          description: Free some space. The node stops serving when its disk is full.
+          description: Free some space. The node exits when its disk is full.
       - alert: StegclusterClockSkew
         expr: abs(stegcluster_clock_skew_seconds) > 10
         for: 30s

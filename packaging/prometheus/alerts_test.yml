@@ -145,7 +145,7 @@ tests:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
               summary: n1 has only 500MiB of free space
-              description: Free some space. The node stops serving when its disk is full.
+              description: Free some space. The node exits when its disk is full.
       - eval_time: 3m
         alertname: StegclusterClockSkew
         exp_alerts:

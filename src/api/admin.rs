@@ -16,10 +16,6 @@ use crate::record::KeyId;
 /// - `isolate`: Peer traffic is dropped until restored.
 /// - `term`: The process shuts down gracefully, as on SIGTERM. Its exit code makes the supervisor
 ///   restart it.
-/// - `disk-stall`: Database writes hang until restored.
-/// - `disk-slow`: Each database write takes `delay_ms` longer until restored.
-/// - `disk-full`: Database writes fail for lack of space for `duration_ms`. The node stops serving,
-///   and restarts when there is space.
 /// - `deafen`: The Raft port refuses new connections until restored. Open connections stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -29,12 +25,6 @@ pub enum FaultAction {
     Freeze,
     Isolate,
     Term,
-    #[serde(rename = "disk-stall")]
-    DiskStall,
-    #[serde(rename = "disk-slow")]
-    DiskSlow,
-    #[serde(rename = "disk-full")]
-    DiskFull,
     Deafen,
 }
 
@@ -60,10 +50,9 @@ pub struct FailRequest {
     /// The node that should fail. Default: the node that gets the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
-    /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, 5000 for `disk-full`,
-    /// and until `/admin/faults/end` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
-    /// All active network faults end together, at the time set by the latest one. The same holds
-    /// for disk faults.
+    /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, and until
+    /// `/admin/faults/end` for `pause`, `isolate` and `deafen`. All active network faults end
+    /// together, at the time set by the latest one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
     /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
@@ -71,9 +60,6 @@ pub struct FailRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 600000)]
     pub restart_after_ms: Option<u64>,
-    /// Only for `disk-slow`: how much longer each write takes, in milliseconds. Default: 800.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub delay_ms: Option<u64>,
     /// Only for `isolate`: the peers whose traffic is dropped. If empty, the traffic of all peers
     /// is dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -91,7 +77,6 @@ impl FailRequest {
             node: None,
             duration_ms: None,
             restart_after_ms: None,
-            delay_ms: None,
             peers: Vec::new(),
             direction: None,
         }

@@ -145,8 +145,7 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Free space below which a node reports a full disk and transfers leadership. An erasure leaves
 /// at least this much free.
 pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
-/// Free space, in bytes, at which the disk no longer counts as full. A node that stopped because of
-/// a full disk then restarts.
+/// Free space, in bytes, at which the disk no longer counts as full.
 pub const DISK_RESUME_BYTES: u64 = 96 * 1024 * 1024;
 
 /// Capacity of the log writer's queue. Senders wait while it is full.

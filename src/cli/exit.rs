@@ -88,6 +88,8 @@ pub fn from_error(error: &anyhow::Error) -> Code {
 
 fn from_node_error(error: &NodeError) -> Code {
     match error {
+        // A supervisor gives up after `USAGE`, but a later start may find space.
+        _ if error.is_disk_full() => FAILED,
         NodeError::DiskStuck { .. } => DISK_STUCK,
         NodeError::Corrupt { .. } | NodeError::BadDisk { .. } => CORRUPT,
         NodeError::Dismissed { .. } => REMOVED,

@@ -7,25 +7,35 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use stegcluster_api::cluster::{NodeCondition, Role};
 use stegcluster_fixtures::skip;
 use stegcluster_platform::clock;
 
-use crate::support::{Client, Cluster, Preload, TIMEOUT, commit_all, compile_preload, poll};
+use crate::support::{
+    Client, Cluster, Preload, TIMEOUT, commit_all, compile_preload, find_node, poll,
+};
 
 const EIO: i32 = 5;
+const ENOSPC: i32 = 28;
 const EROFS: i32 = 30;
+const EDQUOT: i32 = 122;
+
+/// The rule for a stuck disk. A node notices it at its next write.
+pub const STUCK: &str = "sync /store/0 0 1000000 hang";
+/// The rule for a disk whose syncs take longer than a leader may wait.
+pub const SLOW: &str = "sync /store/0 0 1000000 slow";
 
 /// Compiles the library once.
-pub fn library() -> &'static Preload {
+fn library() -> &'static Preload {
     static LIBRARY: OnceLock<Preload> = OnceLock::new();
     LIBRARY.get_or_init(|| compile_preload("faulty_io"))
 }
 
-/// Starts `size` nodes with I/O fault injection.
-fn faulty_cluster(size: usize) -> Cluster {
+/// Starts three nodes with I/O fault injection, and without solo mode.
+pub fn faulty_cluster(settings: &[&str]) -> Cluster {
     let library = library();
-    let mut cluster = Cluster::configured(size, &["solo_after=never"]);
-    for index in 0..size {
+    let mut cluster = Cluster::configured(3, &[settings, &["solo_after=never"]].concat());
+    for index in 0..3 {
         let control = control_file(&cluster, index);
         cluster.nodes[index].env = [library.to_owned(), vec![("FAULTY_IO", control)]].concat();
         cluster.start(index);
@@ -38,22 +48,22 @@ fn control_file(cluster: &Cluster, index: usize) -> PathBuf {
     cluster.dir().join(format!("faults-of-{index}"))
 }
 
-/// Applies `rule` to the node's files from now on.
-fn inject(cluster: &Cluster, index: usize, rule: &str) {
+/// Applies `rule` to the node's files from now on. An empty rule ends the fault.
+pub fn inject(cluster: &Cluster, index: usize, rule: &str) {
     let file = control_file(cluster, index);
     let new = file.with_extension("new");
     fs::write(&new, rule).unwrap();
     fs::rename(new, file).unwrap();
 }
 
-fn survivors(cluster: &Cluster, except: usize) -> Vec<Client> {
+pub fn survivors(cluster: &Cluster, except: usize) -> Vec<Client> {
     let others = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != except);
     others.map(|(_, node)| node.client.clone()).collect()
 }
 
 /// Commits round-robin through `clients`, ignoring failures, until ten records per client are
 /// acknowledged. Returns their ids.
-fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
+pub fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
     let mut acknowledged = BTreeSet::new();
     let deadline = clock::now() + TIMEOUT;
     for number in 0.. {
@@ -73,7 +83,7 @@ fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
 /// Injects `rule` into the leader, which must log `message` and exit. Then clears the fault and
 /// checks that the node rejoins without data loss.
 fn assert_leader_exits(rule: &str, message: &str) {
-    let mut cluster = faulty_cluster(3);
+    let mut cluster = faulty_cluster(&[]);
     let old = cluster.wait_healthy();
     let (term, old_id) = (cluster.term(old), cluster.own_status(old).and_then(|own| own.raft_id));
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
@@ -112,6 +122,37 @@ fn node_exits_on_a_write_error() {
 }
 
 #[test]
+fn leader_with_a_full_disk_exits_and_catches_up_once_there_is_space() {
+    assert_leader_exits(&format!("write /store/0 0 1000000 {ENOSPC}"), "free some space");
+}
+
+#[test]
+fn follower_with_a_full_disk_exits_and_does_not_depose_the_leader() {
+    let mut cluster = faulty_cluster(&[]);
+    let leader = cluster.wait_healthy();
+    let term = cluster.term(leader);
+    let follower = (leader + 1) % 3;
+    inject(&cluster, follower, &format!("write /store/0 0 1000000 {EDQUOT}"));
+    let acknowledged = commit_all(&[&cluster.nodes[leader].client], "meanwhile", 20);
+    assert_eq!(cluster.wait_exit(follower), Some(1));
+    cluster.wait_for_log(follower, "Disk quota exceeded");
+    cluster.wait("the leader counts the follower as lost", |cluster| {
+        cluster.nodes[leader].client.status().filter(|status| status.can_lose == 0)
+    });
+    // Peers keep reporting the node's last known condition.
+    let lost = cluster.wait("the leader knows that the follower is gone", |cluster| {
+        let status = cluster.nodes[leader].client.status()?;
+        let node = find_node(&status, &cluster.nodes[follower].name)?;
+        (!node.healthy && node.role == Role::Unknown).then_some(node.condition)
+    });
+    assert_eq!(lost, Some(NodeCondition::FullDisk));
+    inject(&cluster, follower, "");
+    cluster.start(follower);
+    assert_eq!((cluster.wait_healthy(), cluster.term(leader)), (leader, term));
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
 fn node_exits_when_its_disk_turns_read_only() {
     let rule = format!("write /store 0 1000000 {EROFS}\nsync /store 0 1000000 {EROFS}\n");
     assert_leader_exits(&rule, "Read-only file system");
@@ -129,7 +170,7 @@ fn write_torn_by_a_crash_loses_no_record() {
 
 #[test]
 fn node_exits_on_a_read_error() {
-    let mut cluster = faulty_cluster(3);
+    let mut cluster = faulty_cluster(&[]);
     let leader = cluster.wait_healthy();
     let node = (leader + 1) % 3;
     // A starting node caches a few blocks of its ledger, so the records must fill many more.

@@ -7,7 +7,8 @@
  * CALL is read, write or sync (fsync, fdatasync, sync_file_range). A rule applies to
  * calls on files whose path contains PATTERN. The first AFTER calls succeed, and the next TIMES
  * calls have the EFFECT: an errno (5 is EIO, 28 ENOSPC, 30 EROFS), or "torn", which
- * writes the first half and kills the process, or "lie", which reports a sync but does nothing. */
+ * writes the first half and kills the process, or "lie", which reports a sync but does nothing.
+ * A sync can also be "slow", and take 800 ms longer, or "hang" while its rule applies. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -22,6 +23,8 @@
 #include <unistd.h>
 
 #define RULES_MAX 16
+#define SLOW_US 800000
+#define HANG_POLL_US 10000
 
 struct rule {
     char call[16], pattern[256], effect[16];
@@ -155,10 +158,16 @@ ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
 #define SYNCS(name, arguments) \
     REAL(name); \
     char effect[16]; \
-    if (match_rule("sync", fd, effect)) { \
+    while (match_rule("sync", fd, effect)) { \
         if (strcmp(effect, "lie") == 0) \
             return 0; \
-        FAIL(effect); \
+        if (strcmp(effect, "slow") == 0) { \
+            usleep(SLOW_US); \
+            break; \
+        } \
+        if (strcmp(effect, "hang") != 0) \
+            FAIL(effect); \
+        usleep(HANG_POLL_US); \
     } \
     return real arguments
 

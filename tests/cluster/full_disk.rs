@@ -1,5 +1,5 @@
-//! Tests a node whose disk is full. It must transfer leadership, report the cause, lose no data,
-//! and rejoin once space is free. The fault is either injected or caused by filling a tmpfs.
+//! Fills a tmpfs under a node. The node must transfer leadership, exit with the cause, lose no data,
+//! and catch up once space is free. `disks` has the tests that need no root.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use stegcluster_api::limits::DISK_LOW_BYTES;
 use stegcluster_fixtures::skip;
 
 use crate::erasure::files_with;
-use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, find_node, poll};
+use crate::support::{Client, Cluster, command, commit_all};
 use crate::watermarks::{expect_output, mark};
 
 fn others(cluster: &Cluster, except: usize) -> Vec<&Client> {
@@ -30,58 +30,6 @@ fn wait_for_new_leader(cluster: &Cluster, old: usize) {
         };
         others(cluster, old).iter().map(leads).collect::<Option<Vec<_>>>()
     });
-}
-
-/// This fault outlasts a test, so only a restart ends it.
-const LASTING_FULL_DISK: &str = r#"{"action":"disk-full","duration_ms":600000}"#;
-
-#[test]
-fn leader_with_a_full_disk_steps_down_and_returns_by_itself() {
-    let mut cluster = Cluster::formed(3, &[]);
-    let old = cluster.wait_healthy();
-    let term = cluster.term(old);
-    let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
-    let mut acknowledged = commit_all(&all, "before", 9);
-    cluster.nodes[old].client.fail(LASTING_FULL_DISK);
-    wait_for_new_leader(&cluster, old);
-    // Peers keep reporting the node's last known condition.
-    let name = cluster.nodes[old].name.clone();
-    let survivor = others(&cluster, old)[0].clone();
-    let condition = poll(TIMEOUT, || {
-        let status = survivor.status()?;
-        let node = find_node(&status, &name)?;
-        (!node.healthy && node.role == Role::Unknown).then_some(node.condition)
-    });
-    assert_eq!(condition, Some(Some(NodeCondition::FullDisk)));
-    acknowledged.extend(commit_all(&others(&cluster, old), "meanwhile", 9));
-    cluster.kill(old);
-    cluster.start(old);
-    let new = cluster.wait_healthy();
-    assert!(cluster.term(old) > term);
-
-    // Once there is space again, a node rejoins without a new process.
-    cluster.nodes[new].client.fail(r#"{"action":"disk-full","duration_ms":3000}"#);
-    for message in ["this node has stopped serving", "restarting"] {
-        cluster.wait_for_log(new, message);
-    }
-    cluster.wait_healthy();
-    cluster.assert_replicated(&acknowledged);
-}
-
-#[test]
-fn follower_with_a_full_disk_does_not_depose_the_leader() {
-    let mut cluster = Cluster::formed(3, &[]);
-    let leader = cluster.wait_healthy();
-    let (term, follower) = (cluster.term(leader), (leader + 1) % 3);
-    cluster.nodes[follower].client.fail(LASTING_FULL_DISK);
-    let survivors = others(&cluster, follower);
-    let degraded = || survivors[0].status().filter(|status| status.can_lose == 0);
-    assert!(poll(TIMEOUT, degraded).is_some(), "the cluster must count the follower as lost");
-    let acknowledged = commit_all(&survivors, "meanwhile", 20);
-    cluster.kill(follower);
-    cluster.start(follower);
-    assert_eq!((cluster.wait_healthy(), cluster.term(leader)), (leader, term));
-    cluster.assert_replicated(&acknowledged);
 }
 
 /// A tmpfs mount that is unmounted on drop.
@@ -120,7 +68,7 @@ impl Drop for Tmpfs {
 }
 
 #[test]
-fn node_that_starts_on_a_full_disk_waits_for_space() {
+fn node_that_starts_on_a_full_disk_exits_and_starts_once_there_is_space() {
     let mut cluster = Cluster::configured(1, &[]);
     let Some(tmpfs) = Tmpfs::mount(&cluster.dir().join("disk"), 192) else {
         skip("mounting a file system needs root");
@@ -144,10 +92,11 @@ fn node_that_starts_on_a_full_disk_waits_for_space() {
         drop(filler);
         let logged = cluster.nodes[0].log().len();
         cluster.start(0);
-        cluster.wait("the node waits for space", |cluster| {
-            cluster.nodes[0].log()[logged..].find("free some space")
-        });
+        assert_eq!(cluster.wait_exit(0), Some(1));
+        let log = &cluster.nodes[0].log()[logged..];
+        assert!(log.contains("free some space"), "{log}");
         fs::remove_file(tmpfs.filler()).unwrap();
+        cluster.start(0);
         cluster.wait_healthy();
         acknowledged.extend(commit_all(&[&cluster.nodes[0].client], &format!("r{round}"), 1));
         cluster.assert_replicated(&acknowledged);
@@ -214,7 +163,7 @@ fn release_preallocation(wal: &Path) {
 }
 
 #[test]
-fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
+fn filling_disk_triggers_a_leadership_transfer_and_then_an_exit() {
     let mut cluster = Cluster::configured(3, &[]);
     let Some(tmpfs) = Tmpfs::mount(&cluster.nodes[0].data_dir, 192) else {
         skip("mounting a file system needs root");
@@ -239,16 +188,18 @@ fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     assert!(!own.healthy && own.condition == Some(NodeCondition::FullDisk), "{own:#?}");
     acknowledged.extend(commit_all(&others(&cluster, 0), "little", 9));
 
-    // With no space left, the node stops serving as soon as the database needs another block.
+    // With no space left, the node exits as soon as the database needs another block.
     #[cfg(target_os = "linux")]
     release_preallocation(&crate::disks::newest_wal(&cluster.nodes[0].data_dir));
     tmpfs.fill(0);
     let client = cluster.nodes[0].client.clone();
     write_until(&cluster, 0, || client.status().is_none());
     acknowledged.extend(commit_all(&others(&cluster, 0), "without", 9));
+    assert_eq!(cluster.wait_exit(0), Some(1));
     cluster.wait_for_log(0, "No space left on device");
 
     fs::remove_file(tmpfs.filler()).unwrap();
+    cluster.start(0);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }

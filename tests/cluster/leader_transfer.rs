@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use stegcluster_api::admin::AdminResponse;
 use stegcluster_api::problem::{Code, Problem};
 
+#[cfg(target_os = "linux")]
+use crate::disks::{SLOW, faulty_cluster, inject};
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, poll};
 
 const WRITERS_PER_NODE: usize = 2;
@@ -153,18 +155,19 @@ fn rolling_restart_fails_no_request_of_another_node() {
     cluster.assert_replicated(&acknowledged);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn leader_with_a_slow_disk_steps_down_without_a_failed_request() {
-    let cluster = Cluster::formed(3, &[]);
+    let cluster = faulty_cluster(&[]);
     let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let follower = (old + 1) % 3;
     let acknowledged = under_write_load(&cluster, &[follower], |cluster| {
-        cluster.nodes[old].client.fail(r#"{"action":"disk-slow"}"#);
+        inject(cluster, old, SLOW);
         cluster.wait("a new leader", |it| {
             it.own_status(follower).filter(|own| own.term > term)?.leader
         });
-        cluster.nodes[old].client.restore();
+        inject(cluster, old, "");
     });
     cluster.wait_for_log(old, "transferring leadership");
     cluster.wait_healthy();

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+#[cfg(target_os = "linux")]
+use crate::disks::{STUCK, faulty_cluster, inject};
 use crate::support::{Client, Cluster, commit_all, free_port};
 
 fn copy(from: &Path, to: &Path) {
@@ -141,12 +143,14 @@ fn nodes_may_move_or_swap_addresses_while_the_others_keep_running() {
     cluster.assert_replicated(&acknowledged);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn node_with_a_slow_disk_is_unhealthy_but_not_unreachable() {
-    let cluster = Cluster::formed(3, &[]);
+    let cluster = faulty_cluster(&[]);
     let leader = cluster.wait_healthy();
     let slow = &cluster.nodes[(leader + 1) % 3];
-    slow.client.fail(r#"{"action":"disk-stall"}"#);
+    inject(&cluster, (leader + 1) % 3, STUCK);
+    commit_all(&[&cluster.nodes[leader].client], "stuck", 1);
     cluster.wait("the leader reports the disk", |cluster| {
         let status = cluster.nodes[leader].client.status()?;
         let logged = cluster.nodes[leader].log().contains("the node is unhealthy");

@@ -8,10 +8,12 @@ use stegcluster_api::failover::{Fact, NodeHistory};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_platform::clock;
 
+#[cfg(target_os = "linux")]
+use crate::disks::{STUCK, commit_some, faulty_cluster, inject, survivors};
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 
-/// With these settings, a node with a stuck disk exits only after 20 s.
-const LATE_EXIT: [&str; 2] = ["timings.preset=wan", "solo_after=never"];
+/// With this setting, a node with a stuck disk exits only after 20 s.
+const LATE_EXIT: [&str; 1] = ["timings.preset=wan"];
 
 /// Injects the fault `action` into a node. `extra` is added to the request's body.
 fn fail(client: &Client, action: &str, extra: &str) {
@@ -137,20 +139,20 @@ fn shortest_freeze_expires() {
     cluster.wait_healthy();
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn leader_with_a_stuck_disk_transfers_leadership() {
-    let mut cluster = Cluster::formed(3, &LATE_EXIT);
+    let mut cluster = faulty_cluster(&LATE_EXIT);
     let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&all, "before", 9);
 
-    fail(&cluster.nodes[old].client, "disk-stall", "");
-    // The node must detect the stuck disk even without client writes.
+    inject(&cluster, old, STUCK);
+    acknowledged.extend(commit_some(&survivors(&cluster, old), "during"));
     let new = wait_for_new_leader(&cluster, old);
     assert_eq!(cluster.term(new), term + 1, "only the planned election");
-    let survivors = others(&cluster, old);
-    acknowledged.extend(commit_all(&survivors, "meanwhile", 9));
+    acknowledged.extend(commit_all(&others(&cluster, old), "meanwhile", 9));
 
     // The old leader must report its condition and give it as the reason for an error.
     let own = cluster.wait("the old leader reports its disk", |cluster| {
@@ -165,19 +167,22 @@ fn leader_with_a_stuck_disk_transfers_leadership() {
 
     cluster.wait_for_log(old, "transferring leadership");
     cluster.kill(old);
+    inject(&cluster, old, "");
     cluster.start(old);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn follower_with_a_stuck_disk_forwards_writes_and_recovers() {
-    let cluster = Cluster::formed(3, &LATE_EXIT);
+    let cluster = faulty_cluster(&LATE_EXIT);
     let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let follower = (leader + 1) % 3;
     let client = cluster.nodes[follower].client.clone();
-    fail(&client, "disk-stall", "");
+    inject(&cluster, follower, STUCK);
+    commit_all(&[&cluster.nodes[leader].client], "stuck", 1);
     let slow = poll(TIMEOUT, || {
         let own = cluster.own_status(follower)?;
         (own.condition == Some(NodeCondition::SlowDisk)
@@ -187,24 +192,26 @@ fn follower_with_a_stuck_disk_forwards_writes_and_recovers() {
     assert!(slow.is_some(), "the stall was not detected");
     // A follower can forward records to the leader without using its own disk.
     let forwarded = commit_all(&[&client], "through", 3);
-    let reply = client.post("/admin/restore", &[], b"{}").unwrap();
-    assert_eq!(reply.status, 200);
+    inject(&cluster, follower, "");
     cluster.wait_healthy();
     cluster.assert_replicated(&forwarded);
     assert_eq!(cluster.term(leader), term, "the leader was deposed");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn node_whose_disk_stays_stuck_exits() {
-    let mut cluster = Cluster::formed(3, &[]);
+    let mut cluster = faulty_cluster(&[]);
     let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
-    let acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 9);
+    let mut acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 9);
     for index in [(leader + 1) % 3, leader] {
         assert_eq!(cluster.term(leader), term, "the leader was deposed");
-        fail(&cluster.nodes[index].client, "disk-stall", "");
+        inject(&cluster, index, STUCK);
+        acknowledged.extend(commit_some(&survivors(&cluster, index), &format!("during{index}")));
         assert_eq!(cluster.wait_exit(index), Some(5), "must exit despite the hung thread");
         cluster.wait_for_log(index, "the disk is stuck; check the kernel log");
+        inject(&cluster, index, "");
         cluster.start(index);
         cluster.wait_healthy();
         cluster.assert_replicated(&acknowledged);

@@ -3,7 +3,7 @@
 
 Writers commit records through every node, with retries, while `bench` embeds images. Another
 client marks a copy of a photo, and traces it through another node. Every few seconds there is a
-fault: SIGKILL, SIGTERM, a freeze, an isolation, a slow or a full disk, or a leadership transfer.
+fault: SIGKILL, SIGTERM, a freeze, an isolation, or a leadership transfer.
 After each fault the cluster must recover. n3 is never restarted, so that it shows how a
 long-running process behaves. Every five seconds the script records the resident memory, file
 descriptors, threads and disk use of each node, and the number of records.
@@ -169,9 +169,7 @@ class Soak:
     def inject_random_fault(self):
         restartable = self.random.choice(self.cluster.nodes[:2])
         any_node = self.random.choice(self.cluster.nodes)
-        fault = self.random.choice(
-            ["kill", "term", "freeze", "isolate", "disk-slow", "disk-full", "transfer"]
-        )
+        fault = self.random.choice(["kill", "term", "freeze", "isolate", "transfer"])
         self.faults[fault] = self.faults.get(fault, 0) + 1
         if fault == "kill":
             restartable.kill()
@@ -188,13 +186,6 @@ class Soak:
         elif fault == "isolate":
             inject(any_node, {"action": "isolate", "duration_ms": self.random.randint(500, 3000)})
             self.watch(3.5)
-        elif fault == "disk-slow":
-            inject(any_node, {"action": "disk-slow", "delay_ms": 300, "duration_ms": 2000})
-            self.watch(2.5)
-        elif fault == "disk-full":
-            # The node restarts itself when there is space again. Its process id stays the same.
-            inject(restartable, {"action": "disk-full", "duration_ms": 1500})
-            self.watch(2)
         else:
             fetch(any_node.url + "/admin/transfer-leader", data=b"{}", headers=any_node.admin_headers())
 

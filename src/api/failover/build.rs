@@ -526,7 +526,7 @@ impl<'a> Draft<'a> {
 impl Cause {
     /// Returns true if the node comes back only as a new process.
     fn ends_process(self) -> bool {
-        matches!(self, Self::Crash | Self::Stop | Self::FullDisk)
+        matches!(self, Self::Crash | Self::Stop)
     }
 
     /// Returns true if an operator has silenced the node.
@@ -538,9 +538,9 @@ impl Cause {
     fn lane_state(self) -> Option<LaneState> {
         match self {
             Self::Crash => Some(LaneState::Down),
-            Self::Stop | Self::FullDisk => Some(LaneState::Stopping),
+            Self::Stop => Some(LaneState::Stopping),
             Self::Freeze | Self::Silence => Some(LaneState::Silent),
-            Self::Isolation | Self::SlowDisk | Self::Transfer => None,
+            Self::Isolation | Self::Transfer => None,
         }
     }
 }
@@ -552,8 +552,6 @@ fn cause_of(action: FaultAction) -> Option<Cause> {
         FaultAction::Term => Some(Cause::Stop),
         FaultAction::Freeze => Some(Cause::Freeze),
         FaultAction::Isolate => Some(Cause::Isolation),
-        FaultAction::DiskStall | FaultAction::DiskSlow => Some(Cause::SlowDisk),
-        FaultAction::DiskFull => Some(Cause::FullDisk),
         FaultAction::Pause | FaultAction::Deafen => None,
     }
 }

@@ -90,8 +90,6 @@ enum Cause {
     Stop,
     Freeze,
     Isolation,
-    SlowDisk,
-    FullDisk,
     /// A leadership transfer, which is no failure.
     Transfer,
     /// The node stopped responding, and nobody knows why.

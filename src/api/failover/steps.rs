@@ -146,8 +146,6 @@ impl Cause {
             Self::Stop => "is told to stop",
             Self::Freeze => "freezes",
             Self::Isolation => "is isolated",
-            Self::SlowDisk => "gets a slow disk",
-            Self::FullDisk => "has a full disk",
             Self::Transfer => "begins to step down",
             Self::Silence => "falls silent",
         }
@@ -166,9 +164,6 @@ impl Cause {
             }
             Self::Isolation => {
                 " from the others; it still believes that it leads, but without a majority it can commit nothing"
-            }
-            Self::SlowDisk | Self::FullDisk => {
-                ", and a leader that cannot store its entries should leave its role to another node"
             }
         }
     }

@@ -262,7 +262,7 @@ fn what_happened_long_before_or_after_changes_no_time() {
         "n1",
         -HOUR_MS,
         0.0,
-        vec![(-HOUR_MS / 2.0, 1, Fact::Fault { node: name("n1"), action: FaultAction::DiskSlow })],
+        vec![(-HOUR_MS / 2.0, 1, Fact::Fault { node: name("n1"), action: FaultAction::Term })],
     );
     assert_eq!(Timeline::of_election(2, &histories).unwrap().times.elected_ms, expected.elected_ms);
 

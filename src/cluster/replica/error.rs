@@ -42,8 +42,8 @@ pub enum NodeError {
     )]
     DiskStuck { dir: PathBuf, stalled: Duration },
     /// The disk is full. Only reopening the database shows which writes succeeded.
-    #[error("{}: no space left on the disk; free some, and start the node again", dir.display())]
-    DiskFull { dir: PathBuf },
+    #[error("{}: {cause}; free some space, and start the node again", dir.display())]
+    DiskFull { dir: PathBuf, cause: String },
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
         "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
@@ -102,7 +102,7 @@ impl NodeError {
         let dir = dir.to_owned();
         let text = cause.to_string();
         match cause {
-            StoreError::Full(_) => Self::DiskFull { dir },
+            StoreError::Full(_) => Self::DiskFull { dir, cause: text },
             StoreError::Missing { .. } => Self::MissingFiles { cause: cause.clone() },
             error if error.is_corruption() => Self::Corrupt { dir, cause: text },
             _ => Self::DiskFailed { dir, cause: text },
@@ -124,7 +124,7 @@ impl NodeError {
     /// Returns true if a write failed for lack of space, while the node started or while it ran.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            Self::DiskFull { .. } | Self::Store { cause: StoreError::Full(_), .. } => true,
+            Self::DiskFull { .. } => true,
             Self::DataDir(DataDirError::Io { cause, .. })
             | Self::Bootstrap(BootstrapError::DataDir(DataDirError::Io { cause, .. }))
             | Self::Access(AccessError::LocalToken { cause, .. }) => is_disk_full(cause),

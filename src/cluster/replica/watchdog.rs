@@ -62,11 +62,7 @@ impl Watchdog {
     fn tick(&mut self) -> Duration {
         let replica = &self.replica;
         let consensus = &self.consensus;
-        consensus.probe_disk(match replica.disk.injected_fault() {
-            // Whoever injects a fault wants to see its effect, also in an idle cluster.
-            Some(_) => self.limits.transfer * 2,
-            None => IDLE_PROBE_INTERVAL,
-        });
+        consensus.probe_disk(IDLE_PROBE_INTERVAL);
         let view = consensus.view();
         let observation = HealthSample {
             is_leader: view.is_leader(),
@@ -114,8 +110,7 @@ impl Watchdog {
             ),
             NodeCondition::FullDisk => tracing::warn!(
                 limit_bytes = limits::DISK_LOW_BYTES,
-                "this node: full disk: free some space; if none is left, the node stops until \
-                 there is space again"
+                "this node: full disk: free some space; if none is left, the node exits"
             ),
             // These conditions are detected and logged elsewhere.
             NodeCondition::FailedDisk

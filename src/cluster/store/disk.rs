@@ -1,21 +1,14 @@
-//! Watches the disk of a store: free space, failed reads and writes, and faults that a drill
-//! injects. [`WatchedStore`] wraps a store, and [`Disk`] reports the state. Injected faults affect
-//! writes only, since a machine whose disk hangs or is full can still read from its cache.
+//! Watches the disk of a store: its free space, and failed reads and writes. [`WatchedStore`] wraps
+//! a store, and [`Disk`] reports the state.
 //!
 //! After one failed write, all further writes are rejected until the store is reopened. It is
 //! unknown what reached the disk, and a retry proves nothing: after a failed fsync, the kernel may
 //! drop the unwritten data and report success. The error is kept in [`Disk`], and the node then
 //! stops using the store. The same applies to failed reads and corrupt data.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
-use stegcluster_api::admin::FaultAction;
 use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
-use stegcluster_config::datadir;
-use stegcluster_platform::clock::{self, Instant};
 use tokio::sync::watch;
 
 use super::checksum::{add_checksum, verify};
@@ -30,7 +23,6 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The state of a store's disk. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
-    shared: Arc<(Mutex<DiskFaults>, Condvar)>,
     free_space: watch::Sender<FreeSpace>,
     /// The store's first error. Once it is set, the store must not be used.
     failure: watch::Sender<Option<StoreError>>,
@@ -47,63 +39,7 @@ pub enum FreeSpace {
     Exhausted,
 }
 
-/// Injected faults.
-#[derive(Debug, Default)]
-struct DiskFaults {
-    /// Writes hang.
-    stalled: bool,
-    /// Every write takes this much longer.
-    slow: Option<Duration>,
-    /// Until this time, every write fails as if the disk were full (`ENOSPC`).
-    full_until: Option<Instant>,
-}
-
 impl Disk {
-    fn faults(&self) -> MutexGuard<'_, DiskFaults> {
-        self.shared.0.lock()
-    }
-
-    fn update(&self, update: impl FnOnce(&mut DiskFaults)) {
-        update(&mut self.faults());
-        self.shared.1.notify_all();
-    }
-
-    /// Makes all writes hang from now on.
-    pub fn stall(&self) {
-        self.update(|faults| faults.stalled = true);
-    }
-
-    /// Makes every write take `delay` longer from now on.
-    pub fn slow_down(&self, delay: Duration) {
-        self.update(|faults| faults.slow = Some(delay));
-    }
-
-    /// Makes every write fail with a disk-full error for `duration`.
-    pub fn fill(&self, duration: Duration) {
-        self.update(|faults| faults.full_until = Some(clock::now() + duration));
-    }
-
-    /// Clears all injected faults, and resumes stalled writes.
-    pub fn restore(&self) {
-        self.update(|faults| *faults = DiskFaults::default());
-    }
-
-    /// Returns the injected fault, if there is one.
-    pub fn injected_fault(&self) -> Option<FaultAction> {
-        if self.is_filled() {
-            return Some(FaultAction::DiskFull);
-        }
-        match *self.faults() {
-            DiskFaults { stalled: true, .. } => Some(FaultAction::DiskStall),
-            DiskFaults { slow: Some(_), .. } => Some(FaultAction::DiskSlow),
-            DiskFaults { .. } => None,
-        }
-    }
-
-    fn is_filled(&self) -> bool {
-        self.faults().full_until.is_some_and(|until| clock::now() < until)
-    }
-
     /// Returns the free space as of the last check or write.
     pub fn free_space(&self) -> FreeSpace {
         *self.free_space.borrow()
@@ -156,10 +92,9 @@ impl Disk {
         result.inspect_err(|error| self.record_error(error))
     }
 
-    /// Checks the free space at `dir`, and returns the delay until the next check. A fuller disk is
-    /// checked more often.
-    pub fn poll_space(&self, dir: &Path) -> Duration {
-        let free = self.free_bytes(dir);
+    /// Records that `free` bytes are free, and returns the delay until the next check. A fuller disk
+    /// is checked more often.
+    pub fn record_free_bytes(&self, free: u64) -> Duration {
         self.free_space.send_if_modified(|free_space| {
             let next = match free_space {
                 FreeSpace::Exhausted => FreeSpace::Exhausted,
@@ -173,51 +108,9 @@ impl Disk {
         let fill_ms = free.saturating_sub(DISK_LOW_BYTES) / DISK_BYTES_PER_MS_MAX;
         Duration::from_millis(fill_ms).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
     }
-
-    /// Blocks the current thread for `duration`, or until the injected faults change.
-    pub fn sleep(&self, duration: Duration) {
-        let (_, changed) = &*self.shared;
-        changed.wait_for(&mut self.faults(), duration);
-    }
-
-    /// Returns true if there is enough free space to restart a node whose disk was full.
-    pub fn has_enough_space(&self, dir: &Path) -> bool {
-        self.free_bytes(dir) >= DISK_RESUME_BYTES
-    }
-
-    /// Returns the bytes available to this user, or `u64::MAX` if `statvfs` fails.
-    pub fn free_bytes(&self, dir: &Path) -> u64 {
-        if self.is_filled() {
-            return 0;
-        }
-        datadir::free_bytes(dir).unwrap_or(u64::MAX)
-    }
-
-    /// Applies the injected faults before a write: blocks, delays or fails it.
-    fn apply_faults(&self) -> Result<()> {
-        let (_, changed) = &*self.shared;
-        let started = clock::now();
-        let mut faults = self.faults();
-        loop {
-            let slow = faults.slow.map(|delay| delay.saturating_sub(started.elapsed()));
-            match slow.filter(|left| !left.is_zero()) {
-                _ if faults.stalled => changed.wait(&mut faults),
-                Some(left) => {
-                    changed.wait_for(&mut faults, left);
-                }
-                None => break,
-            }
-        }
-        match faults.full_until {
-            Some(until) if clock::now() < until => {
-                Err(StoreError::Full("no space left on device (injected fault)".into()))
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
-/// Wraps a store with checksums, error reporting to [`Disk`], and fault injection.
+/// Wraps a store with checksums, and reports its errors to a [`Disk`].
 pub struct WatchedStore<S> {
     inner: S,
     disk: Disk,
@@ -274,8 +167,7 @@ impl<S: Store> Store for WatchedStore<S> {
             None => {}
         }
         let batch = batch.map_values(add_checksum);
-        let written = self.disk.apply_faults().and_then(|()| self.inner.write(batch, durability));
-        self.disk.track(written)
+        self.disk.track(self.inner.write(batch, durability))
     }
 
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
@@ -300,12 +192,9 @@ impl<S: Store> Store for WatchedStore<S> {
 mod tests {
     use std::ops::ControlFlow;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 
     use super::*;
     use crate::store::MemoryStore;
-
-    const MS: Duration = Duration::from_millis(1);
 
     fn store() -> (WatchedStore<MemoryStore>, Disk, Batch) {
         let disk = Disk::default();
@@ -315,60 +204,28 @@ mod tests {
     }
 
     #[test]
-    fn write_blocks_until_the_stall_ends() {
-        let (store, disk, batch) = store();
-        disk.stall();
-        std::thread::scope(|scope| {
-            let (sender, receiver) = sync_channel(1);
-            let (store, batch) = (&store, batch.clone());
-            scope.spawn(move || sender.send(store.write(batch, WriteDurability::Synced)));
-            let early = receiver.recv_timeout(50 * MS);
-            assert!(matches!(early, Err(RecvTimeoutError::Timeout)), "{early:?}");
-            assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
-            disk.restore();
-            receiver.recv().unwrap().unwrap();
-        });
-        assert_eq!(store.get(Column::Log, b"key").unwrap().unwrap(), b"value");
-        store.write(batch, WriteDurability::Synced).unwrap();
-    }
-
-    #[test]
-    fn slow_disk_delays_writes_until_restored() {
-        let (store, disk, batch) = store();
-        disk.slow_down(20 * MS);
-        let started = clock::now();
-        store.write(batch.clone(), WriteDurability::Synced).unwrap();
-        assert!(started.elapsed() >= 20 * MS);
-        disk.slow_down(Duration::from_secs(3600));
-        std::thread::scope(|scope| {
-            scope.spawn(|| store.write(batch, WriteDurability::Synced).unwrap());
-            disk.restore();
-        });
+    fn space_is_low_until_much_more_is_free() {
+        let disk = Disk::default();
+        for (free, expected) in [
+            (DISK_LOW_BYTES, FreeSpace::Enough),
+            (DISK_LOW_BYTES - 1, FreeSpace::Low),
+            (DISK_RESUME_BYTES - 1, FreeSpace::Low),
+            (DISK_RESUME_BYTES, FreeSpace::Enough),
+        ] {
+            disk.record_free_bytes(free);
+            assert_eq!(disk.free_space(), expected, "{free}");
+        }
     }
 
     #[test]
     fn full_disk_fails_writes_until_reopened() {
         let (store, disk, batch) = store();
-        let dir = tempfile::tempdir().unwrap();
-        disk.poll_space(dir.path());
-        assert_eq!(disk.free_space(), FreeSpace::Enough);
-        disk.fill(Duration::from_secs(3600));
-        disk.poll_space(dir.path());
-        assert_eq!(disk.free_space(), FreeSpace::Low);
-        assert!(!disk.has_enough_space(dir.path()));
-        let error = store.write(batch.clone(), WriteDurability::Synced).unwrap_err();
-        assert!(matches!(error, StoreError::Full(_)), "{error}");
-        assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::StorageFull);
-        assert_eq!(
-            (store.get(Column::Log, b"key").unwrap(), disk.free_space()),
-            (None, FreeSpace::Exhausted)
-        );
-        disk.restore();
-        disk.poll_space(dir.path());
-        assert_eq!(disk.free_space(), FreeSpace::Exhausted, "this store must be reopened");
-        assert!(disk.has_enough_space(dir.path()), "space is free again");
+        disk.record_error(&StoreError::Full("no space left on device".into()));
+        disk.record_free_bytes(DISK_RESUME_BYTES);
+        assert_eq!(disk.free_space(), FreeSpace::Exhausted);
         let error = store.write(batch, WriteDurability::Synced).unwrap_err();
-        assert!(matches!(error, StoreError::Full(_)), "writes still fail: {error}");
+        assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::StorageFull);
+        assert_eq!(store.get(Column::Log, b"key").unwrap(), None);
     }
 
     /// A store whose first write fails and whose later writes succeed, as can happen with fsync.

@@ -60,11 +60,7 @@ const CONCURRENCY_MAX: usize = 16;
 /// A fault waits at most this long for a client that does not read its response.
 const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const FREEZE_DEFAULT_MS: u64 = 2000;
-const SLOW_DEFAULT_MS: u64 = 800;
-/// Default duration of the disk-full fault. It must expire, because a node with a full disk accepts
-/// no admin requests.
-const FULL_DEFAULT_MS: u64 = 5000;
-/// Upper bound for a freeze, a disk-full fault, a write delay and a restart delay.
+/// Upper bound for a freeze and a restart delay.
 const FAULT_MS_MAX: u64 = 600_000;
 
 /// An admin operation, and the name of the token that authorised it.
@@ -76,7 +72,6 @@ type AdminResult = Result<AdminOutcome, AdminError>;
 enum FaultScope {
     Clients,
     Peers,
-    Disk,
 }
 
 /// A fault that stops the process, and so begins only once its response is written.
@@ -101,7 +96,7 @@ pub struct AdminExecutor {
     restart: RestartRequest,
     /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
     /// faults.
-    superseded: [watch::Sender<()>; 3],
+    superseded: [watch::Sender<()>; 2],
 }
 
 /// Adds the routes for admin requests that peers forward.
@@ -355,7 +350,6 @@ impl AdminExecutor {
         }
         self.replica.links.faults().restore();
         self.pause.resume();
-        self.replica.disk.restore();
         self.report_restored();
     }
 
@@ -367,7 +361,6 @@ impl AdminExecutor {
         let downtime = downtime.map(Duration::from_millis);
         let mut process_fault = None;
         let gate = self.replica.links.faults();
-        let disk = &self.replica.disk;
         let message = match request.action {
             FaultAction::Crash => {
                 process_fault = Some(ProcessFault::Crash { downtime });
@@ -388,23 +381,6 @@ impl AdminExecutor {
                 "responding to clients with 503 until restored".into()
             }
             FaultAction::Isolate => self.isolate(request)?,
-            FaultAction::DiskStall => {
-                disk.stall();
-                self.restore_after(FaultScope::Disk, request.duration_ms);
-                "the database's writes hang until restored".into()
-            }
-            FaultAction::DiskSlow => {
-                let ms = request.delay_ms.unwrap_or(SLOW_DEFAULT_MS);
-                disk.slow_down(Duration::from_millis(check_duration("a delay", ms)?));
-                self.restore_after(FaultScope::Disk, request.duration_ms);
-                format!("each write of the database takes {ms} ms longer until restored")
-            }
-            FaultAction::DiskFull => {
-                let ms = request.duration_ms.unwrap_or(FULL_DEFAULT_MS);
-                disk.fill(Duration::from_millis(check_duration("a full disk", ms)?));
-                self.restore_after(FaultScope::Disk, Some(ms));
-                format!("simulating a full disk for {ms} ms")
-            }
             FaultAction::Term => {
                 process_fault = Some(ProcessFault::Term { downtime });
                 "stopping for a restart".into()
@@ -482,7 +458,6 @@ impl AdminExecutor {
             match scope {
                 FaultScope::Clients => executor.pause.resume(),
                 FaultScope::Peers => executor.replica.links.faults().restore(),
-                FaultScope::Disk => executor.replica.disk.restore(),
             }
             tracing::warn!("the fault has expired");
             executor.report_restored();
@@ -514,10 +489,6 @@ impl AdminExecutor {
 
 /// Rejects the fields that do not suit the request's action.
 fn check_fault(request: &FailRequest) -> Result<(), AdminError> {
-    if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
-        let reason = "delay_ms can be given for disk-slow only";
-        return Err(AdminError::Rejected(reason.into()));
-    }
     if let Some(ms) = request.restart_after_ms {
         check_duration("the wait before a restart", ms)?;
         if !matches!(request.action, FaultAction::Crash | FaultAction::Term) {
@@ -533,9 +504,9 @@ fn check_fault(request: &FailRequest) -> Result<(), AdminError> {
     Ok(())
 }
 
-fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
+fn check_duration(what: &str, ms: u64) -> Result<(), AdminError> {
     if ms <= FAULT_MS_MAX {
-        return Ok(ms);
+        return Ok(());
     }
     Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
 }

@@ -39,7 +39,7 @@ use stegcluster_api::limits;
 use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
-use stegcluster_cluster::store::{Disk, Store, WatchedStore};
+use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
@@ -94,8 +94,7 @@ pub enum ServeError {
     Node(#[from] NodeError),
 }
 
-/// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If the disk is full, at the start or
-/// later, the node waits for free space, and then restarts itself. If its data is corrupt, it
+/// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If its data is corrupt, it
 /// restarts itself and rejoins the cluster as a new member.
 ///
 /// # Errors
@@ -110,26 +109,14 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
-    let disk = Disk::default();
-    let dir = config.data_dir.clone();
-    match start_and_run(config, cover, &stop, &disk) {
-        Err(error) if error.is_disk_full() => {
-            if !restart::wait_for_space(&dir, &disk, &error, &stop) {
-                return Ok(ExitReason::Stopped);
-            }
-            tracing::error!(cause = %restart::reexec(), "this node cannot restart");
-            Err(NodeError::DiskFull { dir }.into())
-        }
-        result => Ok(result?),
-    }
+    Ok(start_and_run(config, cover, &stop)?)
 }
 
-/// Like [`serve`], but returns the error if the disk is full.
+/// Runs the node, and rejoins its cluster if its data is corrupt.
 fn start_and_run(
     config: ServeConfig,
     cover: Bytes,
     stop: &CancellationToken,
-    disk: &Disk,
 ) -> Result<ExitReason, NodeError> {
     old_version::refuse(&config.data_dir)?;
     let restart = RestartRequest::default();
@@ -139,7 +126,7 @@ fn start_and_run(
         return Ok(ExitReason::Stopped);
     }
     let dir = config.data_dir.clone();
-    match run_until(config.clone(), cover, stop, disk, &restart) {
+    match run_until(config.clone(), cover, stop, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
             if let Some(cause) = downtime.map(restart::reexec_after) {
@@ -188,7 +175,6 @@ fn run_until(
     config: ServeConfig,
     cover: Bytes,
     stop: &CancellationToken,
-    disk: &Disk,
     restart: &RestartRequest,
 ) -> Result<(), NodeError> {
     let credentials = NodeCredentials::read(&config)?;
@@ -200,7 +186,7 @@ fn run_until(
     let mut store = None;
     let result = runtimes.block_on(async {
         let node =
-            Node::open(&config, &runtimes, datadir, (cover, credentials), disk, &mut store).await?;
+            Node::open(&config, &runtimes, datadir, (cover, credentials), &mut store).await?;
         node.run(&config, stop, restart).await
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
@@ -289,7 +275,6 @@ impl Node {
         runtimes: &Runtimes,
         datadir: Arc<DataDir>,
         (cover, credentials): (Bytes, NodeCredentials),
-        disk: &Disk,
         // Set once the database is open, so that the caller can close it even after an error.
         database: &mut Option<Arc<dyn Store>>,
     ) -> Result<Self, NodeError> {
@@ -305,16 +290,14 @@ impl Node {
         let opened = Arc::clone(&datadir);
         runtimes.raft.blocking(move || prepare_data_dir(&owned, &opened)).await;
         let opened = Arc::clone(&datadir);
+        let disk = Disk::default();
         let watched = disk.clone();
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));
         let owned = config.clone();
         let rt = runtimes.raft.clone();
-        let context = NodeContext {
-            disk: disk.clone(),
-            trust: credentials.peer_auth(),
-            ..NodeContext::default()
-        };
+        let context =
+            NodeContext { disk, trust: credentials.peer_auth(), ..NodeContext::default() };
         let backlog = context.codec_backlog.clone();
         let opened = Arc::clone(&datadir);
         let opening = move || Replica::open(&owned, rt, store, opened, context);
@@ -576,8 +559,10 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
         // After corruption, the node begins with an empty database.
         let exists = datadir.identity().cluster_uuid.is_some() && quarantine_dir.is_none();
         let required = RequiredFiles { store: exists, seq_file: exists };
-        RocksStore::open_requiring(&datadir.store(), required)
-            .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
+        RocksStore::open_requiring(&datadir.store(), required).map_err(|cause| match cause {
+            StoreError::Full(_) => NodeError::from_store(datadir.path(), &cause),
+            cause => NodeError::Store { dir: datadir.store(), cause },
+        })?
     };
     let store = Arc::new(WatchedStore::new(store, disk));
     if is_current {

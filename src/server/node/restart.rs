@@ -1,5 +1,4 @@
-//! Restarts a node in place: after a full disk, after corruption, or when a drill stops an
-//! unsupervised node.
+//! Restarts a node in place: after corruption, or when a drill stops an unsupervised node.
 //!
 //! The process calls `exec` on its own binary, which discards the failed database and any hung
 //! threads. The process id stays the same, so a supervisor sees no exit.
@@ -11,54 +10,14 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use stegcluster_cluster::replica::NodeError;
-use stegcluster_cluster::store::Disk;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable::{self, shell_word};
-use stegcluster_platform::{clock, rt};
-use tokio_util::sync::CancellationToken;
-
-/// How often to check the free space.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The delay before a restart, if a write failed although the disk reports free space.
-const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// Interval between log messages while waiting.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Set if an operator stopped the node for a restart. Holds the time after which the node restarts
 /// itself, or `None` if that is left to a supervisor.
 pub(super) type RestartRequest = Arc<OnceLock<Option<Duration>>>;
-
-/// Blocks until the disk of `dir` has enough free space. Returns false if `stop` is cancelled.
-pub(super) fn wait_for_space(
-    dir: &Path,
-    disk: &Disk,
-    cause: &NodeError,
-    stop: &CancellationToken,
-) -> bool {
-    // A disk with free blocks may be out of inodes or quota. Only another attempt shows a change.
-    let backoff = if disk.has_enough_space(dir) { RETRY_BACKOFF } else { Duration::ZERO };
-    let started = clock::now();
-    let limit_bytes = stegcluster_api::limits::DISK_RESUME_BYTES;
-    let mut logged_at = None;
-    while !stop.is_cancelled() {
-        if started.elapsed() >= backoff && disk.has_enough_space(dir) {
-            tracing::info!("the disk has free space again; restarting");
-            return true;
-        }
-        if logged_at.is_none_or(|at: clock::Instant| at.elapsed() >= LOG_INTERVAL) {
-            logged_at = Some(clock::now());
-            tracing::error!(
-                dir = %dir.display(), limit_bytes, %cause,
-                "the disk is full: this node has stopped serving; free some space"
-            );
-        }
-        rt::sleep_blocking(POLL_INTERVAL);
-    }
-    false
-}
 
 /// Returns the shell command that starts this node again. It lacks the invitation, which is a
 /// secret until it is used, and which a member does not need.

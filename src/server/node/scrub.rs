@@ -22,7 +22,7 @@ use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
-use stegcluster_config::datadir::{old_copies, set_aside_dirs};
+use stegcluster_config::datadir::{free_bytes, old_copies, set_aside_dirs};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::clock;
 use tokio::sync::Notify;
@@ -144,7 +144,8 @@ impl Scrubber {
         let replica = self.replica.clone();
         let missing = move || {
             let needed_bytes = replica.store().compaction_bytes()? + DISK_LOW_BYTES;
-            let is_enough = replica.disk.free_bytes(&replica.config.data_dir) >= needed_bytes;
+            let free = free_bytes(&replica.config.data_dir);
+            let is_enough = free.is_none_or(|free| free >= needed_bytes);
             Ok::<_, StoreError>(if is_enough { None } else { Some(lack_of_space(needed_bytes)) })
         };
         let obstacle = self.replica.rt.blocking(missing).await?;

@@ -21,11 +21,11 @@ pub fn watch_free_space(replica: &Replica) -> std::io::Result<()> {
     let stop = replica.rt.token().clone();
     rt::start_thread("disk-space", move || {
         while !stop.is_cancelled() {
-            let interval = disk.poll_space(&dir);
-            if let Some(free) = datadir::free_bytes(&dir) {
+            let free = datadir::free_bytes(&dir);
+            if let Some(free) = free {
                 metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
             }
-            disk.sleep(interval);
+            rt::sleep_blocking(disk.record_free_bytes(free.unwrap_or(u64::MAX)));
         }
     })
 }

@@ -140,7 +140,6 @@ impl StatusPublisher {
             (gate.is_isolated() || !own.cut_links.is_empty()).then_some(FaultAction::Isolate),
             gate.is_refusing().then_some(FaultAction::Deafen),
             self.pause.is_paused().then_some(FaultAction::Pause),
-            self.replica.disk.injected_fault(),
         ];
         own.faults = faults.into_iter().flatten().collect();
     }

@@ -61,7 +61,7 @@ export const shortList = (names) => list(names.length > NAMES_SHOWN + 1 ? [...na
 
 export { NONE };
 
-const FAULT_STATES = { crash: "crashed", term: "stopped", freeze: "frozen", isolate: "isolated", pause: "paused", deafen: "deaf", "disk-stall": "stalled on its disk", "disk-slow": "slowed by its disk", "disk-full": "out of disk space" };
+const FAULT_STATES = { crash: "crashed", term: "stopped", freeze: "frozen", isolate: "isolated", pause: "paused", deafen: "deaf" };
 
 /** Returns what the injected faults have done to a node, such as "isolated", or "" if it has none. */
 export function faultState({ faults, cut_links, mode }) {

@@ -7,7 +7,6 @@ use prometheus::{
     Encoder, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
-use stegcluster_platform::observe::log;
 
 use super::traffic::TrafficCounters;
 
@@ -104,7 +103,6 @@ metrics! {
     start_time_seconds: Gauge::with_opts(), "Unix time at which this node started.";
     disk_free_bytes: IntGauge::with_opts(), "Space that the node may still use on the file system of its data directory.";
     clock_skew_seconds: Gauge::with_opts(), "This node's clock minus the median of all nodes, or the size of its jump in the last hour.";
-    log_dropped_lines_total: IntCounter::with_opts(), "Log lines that were lost, because standard error was blocked or failed.";
     process_percent: GaugeVec::new(["resource"]), "Use of CPU and memory by this process.";
 }
 
@@ -118,14 +116,6 @@ impl Metrics {
             // If a peer has two addresses, the metric shows the larger of their counters.
             counter.inc_by(total.saturating_sub(counter.get()));
         }
-    }
-
-    /// Copies the number of dropped log lines to its metric. Call this before rendering.
-    pub fn sync_log(&self) {
-        let _guard = self.counting.lock();
-        let total = log::stderr_queue().map_or(0, |queue| queue.dropped_lines());
-        let counter = &self.log_dropped_lines_total;
-        counter.inc_by(total.saturating_sub(counter.get()));
     }
 
     /// Returns all metrics in the Prometheus text format, version 0.0.4.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::log;
 use crate::clock::{self, Instant};
 
 /// A start, a join or a failover takes less than this, even on a busy machine.
@@ -74,17 +73,6 @@ impl Warnings {
             self.clear(subject);
         } else {
             self.set(subject, describe(names.join(", ")));
-        }
-    }
-
-    /// Sets a warning while standard error is blocked, and clears it afterwards.
-    pub fn check_log(&self) {
-        if log::stderr_queue().is_some_and(|queue| queue.is_blocked()) {
-            let message = "standard error is blocked, so log lines may be lost: press Ctrl-Q in \
-                           the node's terminal, or check the program that reads its log";
-            self.set("log", message.to_owned());
-        } else {
-            self.clear("log");
         }
     }
 

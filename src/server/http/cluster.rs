@@ -172,7 +172,6 @@ pub async fn leaderz(service: Service) -> HttpResult {
 pub async fn metrics(service: Service) -> HttpResult {
     let deps = service.deps();
     deps.metrics.sync_traffic(&deps.traffic);
-    deps.metrics.sync_log();
     deps.metrics.requests_held_bytes.set(service.held_bytes() as i64);
     let text = service.expire_metrics(deps.metrics.render());
     Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))

@@ -351,7 +351,6 @@ impl StatusPublisher {
 
     fn update_warnings(&self) {
         let warnings = &self.replica.warnings;
-        warnings.check_log();
         // The next check of the machine would come too late for the first status with a quorum.
         if self.replica.state.get().has_quorum() && self.replica.views.borrow().members.len() > 1 {
             warnings.clear(machine::SETUP_WARNING);

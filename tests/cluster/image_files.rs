@@ -54,6 +54,8 @@ impl Workspace {
 #[test]
 fn lossy_formats_stay_lossy_and_small_whatever_their_extension() {
     let space = Workspace::new(&[]);
+    // The first copy of a single node has a warning.
+    crate::watermarks::mark(&space.cluster.nodes[0].client, "first");
     for (name, original) in LOSSY_FILES {
         let path = space.write(&format!("{name}/download.png"), original);
         let output = expect(&space.cluster, 0, &["mark", &path, "--for", name, "--json"]);
@@ -89,6 +91,7 @@ fn batches_go_on_after_bad_files_and_report_every_file() {
     ] {
         assert!(output.contains(part), "{part}: {output}");
     }
+    assert_eq!(output.matches("its disk has the only ledger").count(), 1, "{output}");
     assert!(fs::exists(space.path("out/anna/sub/d.png")).unwrap(), "{output}");
 
     let summary = "4 traced, 0 not traced, 2 skipped";

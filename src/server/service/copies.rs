@@ -46,6 +46,13 @@ impl Service {
         })
         .await
     }
+
+    /// Returns true if `record` is that of the first copy in this node's ledger.
+    pub(super) async fn is_first_copy(&self, record: &Record) -> Result<bool> {
+        let images = self.copy_index(Consistency::Stale).await?.images;
+        let first = images.watermark_ids().flatten().next();
+        Ok(record.mark.as_ref().is_some_and(|mark| first == Some(&mark.id.0)))
+    }
 }
 
 impl LedgerCopies {

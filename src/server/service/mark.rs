@@ -31,6 +31,9 @@ use crate::scheduler::{Reservation, SchedulerError};
 
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
     and nobody can trace this copy. For copies that you send out, run `stegcluster serve --init`, or add --data-dir";
+const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
+    traced without it. Run `stegcluster backup create --out ledger.jsonl` on its machine, and again after new \
+    copies. Keep that file elsewhere, together with the node's secret: by default, `cluster.secret` in its data directory";
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -143,6 +146,8 @@ impl Service {
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
         if self.status().temporary {
             warnings.push(Warning::new("temporary_ledger", TEMPORARY_LEDGER));
+        } else if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
+            warnings.push(Warning::new("only_ledger", ONLY_LEDGER));
         }
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
@@ -506,6 +511,26 @@ mod tests {
         assert!(matches!(with_a_copy, Err(ServiceError::UnknownOriginal { .. })));
         let restored = TestService::new().service.restore(vec![bob.receipt.record]).await;
         assert!(matches!(restored, Err(ServiceError::OldFormat)));
+    }
+
+    #[tokio::test]
+    async fn only_the_first_copy_of_a_lasting_single_node_asks_for_a_backup() {
+        let image = Bytes::from_static(stegcluster_stego::default_cover());
+        for (members, temporary, expected) in [(1, false, 1), (1, true, 0), (2, false, 0)] {
+            let fixture = TestService::new();
+            fixture.set_leader(Some("n1"));
+            fixture.status.send_modify(|status| {
+                let status = Arc::make_mut(status);
+                status.nodes = vec![status.nodes[0].clone(); members];
+                status.temporary = temporary;
+            });
+            let (anna, bob) = tokio::join!(
+                mark(&fixture, "a", &image, "anna"),
+                mark(&fixture, "b", &image, "bob")
+            );
+            let warnings = [anna.unwrap().warnings, bob.unwrap().warnings].concat();
+            assert_eq!(warnings.iter().filter(|it| it.message == ONLY_LEDGER).count(), expected);
+        }
     }
 
     #[tokio::test]

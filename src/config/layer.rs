@@ -14,7 +14,8 @@ use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::{settings, values};
 
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
-const OTHER_VARIABLES: [&str; 9] = [
+const OTHER_VARIABLES: [&str; 10] = [
+    crate::resolve::RESTART_VARIABLE,
     INHERITED_TOKEN_VARIABLE,
     "STEGCLUSTER_CA",
     "STEGCLUSTER_CONFIG",

@@ -28,6 +28,9 @@ pub const CLUSTER_DEFAULT: &str = "stegcluster";
 const REQUESTS_MIB_MIN: u64 = 64;
 /// The environment variable that names the configuration file if `--config` is not given.
 pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
+/// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`, because
+/// nobody has asked for another ledger.
+pub const RESTART_VARIABLE: &str = "STEGCLUSTER_RESTARTED";
 
 /// The settings from each source. Earlier sources override later ones.
 #[derive(Debug, Clone, Default)]
@@ -142,7 +145,7 @@ pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<
 /// # Errors
 /// The file cannot be read, or is not valid.
 pub fn read_layers(
-    flags: Layer,
+    mut flags: Layer,
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Layers> {
@@ -154,6 +157,9 @@ pub fn read_layers(
         None => Layer::default(),
     };
     let variable = |wanted: &str| environment.iter().find(|(name, _)| name == wanted);
+    if variable(RESTART_VARIABLE).is_some() {
+        flags.replace("init", false);
+    }
     let user_dirs = UserDirs::from_variables(|name| Some(variable(name)?.1.as_str().into()));
     Ok(Layers { flags, environment: Layer::from_environment(environment), file, user_dirs })
 }

@@ -73,3 +73,19 @@ fn data_directory_is_logged_and_made_private() {
         log.lines().filter(|line| line.contains("empty data directory")).collect();
     assert!(created.len() == 1 && created[0].contains(dir.to_str().unwrap()), "{log}");
 }
+
+#[test]
+fn restart_after_lost_data_begins_no_second_ledger() {
+    let crash = r#"{"action":"crash"}"#;
+    let restart = r#"{"action":"crash","restart_after_ms":10}"#;
+    for (settings, fault) in [(&["supervise=true"][..], crash), (&[], restart)] {
+        let cluster = Cluster::formed(1, settings);
+        let node = &cluster.nodes[0];
+        let token = std::fs::read_to_string(node.data_dir.join("admin.token")).unwrap();
+        let client = node.client.with_token(token.trim());
+        std::fs::remove_dir_all(&node.data_dir).unwrap();
+        client.fail(fault);
+        cluster.wait_for_log(0, "has no node");
+        assert!(!node.data_dir.exists());
+    }
+}

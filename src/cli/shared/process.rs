@@ -15,6 +15,7 @@ use rustix::io::retry_on_intr;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit, wait,
 };
+use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::rt::sleep_blocking;
@@ -76,7 +77,7 @@ pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
             port = port.or_else(|| net::open_for_child(listen).ok());
         }
         let started = clock::now();
-        let node = start(restart, port.as_ref())?;
+        let node = start(restart, attempt, port.as_ref())?;
         {
             let mut running = running.lock();
             *running = Some(node);
@@ -134,9 +135,12 @@ fn wait_for(node: Pid) -> std::io::Result<ExitStatus> {
     }
 }
 
-fn start(restart: Restart, port: Option<&TcpListener>) -> anyhow::Result<Pid> {
+fn start(restart: Restart, attempt: u64, port: Option<&TcpListener>) -> anyhow::Result<Pid> {
     let mut command = executable::command();
     command.args(std::env::args_os().skip(1)).env(INHERITED_TOKEN_VARIABLE, local_token());
+    if attempt > 1 {
+        command.env(RESTART_VARIABLE, "1");
+    }
     if restart != Restart::Never {
         command.arg("--supervised");
     }

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use stegcluster_config::resolve::CONFIG_VARIABLE;
+use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable::{self, shell_word};
@@ -73,7 +74,8 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 /// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
     stegcluster_platform::observe::log::flush();
-    executable::command().env(INHERITED_TOKEN_VARIABLE, local_token()).args(arguments).exec()
+    let variables = [(INHERITED_TOKEN_VARIABLE, local_token()), (RESTART_VARIABLE, "1")];
+    executable::command().envs(variables).args(arguments).exec()
 }
 
 #[cfg(test)]

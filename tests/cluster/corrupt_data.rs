@@ -122,6 +122,36 @@ fn single_node_with_a_flipped_bit_is_restored_as_its_message_says() {
 }
 
 #[test]
+fn single_node_with_a_corrupt_table_changes_nothing_and_starts_once_that_is_put_back() {
+    const LARGE_TABLE_BYTES: usize = 20_000;
+    let mut cluster = Cluster::formed(1, &[]);
+    let mut acknowledged = commit_all(&[&cluster.nodes[0].client], "first", 200);
+    // A start moves the write-ahead log into tables.
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.wait_healthy();
+    acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "second", 1));
+    cluster.kill(0);
+    let tables = files_by_kind(&cluster.nodes[0].data_dir).remove("sst").unwrap();
+    let mut intact = contents(&cluster.nodes[0].data_dir);
+    // One of the large tables may be obsolete, and only not deleted yet.
+    intact.retain(|path, bytes| tables.contains(path) && bytes.len() > LARGE_TABLE_BYTES);
+    for (table, bytes) in &intact {
+        let mut corrupt = bytes.clone();
+        corrupt[bytes.len() / 3] ^= 1;
+        fs::write(table, corrupt).unwrap();
+    }
+    assert_refuses_to_start(&mut cluster);
+
+    for (table, bytes) in intact {
+        fs::write(table, bytes).unwrap();
+    }
+    cluster.start(0);
+    cluster.wait_healthy();
+    assert_eq!(cluster.caught_up(0), acknowledged);
+}
+
+#[test]
 fn failed_recovery_does_not_hide_lost_writes() {
     let mut cluster = Cluster::formed(1, &[]);
     commit_all(&[&cluster.nodes[0].client], "lost", 1);

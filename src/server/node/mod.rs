@@ -56,6 +56,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
+use crate::rocks::{RequiredFiles, RocksStore};
 use crate::scheduler::{Scheduler, SchedulerLimits};
 use crate::service::admin::AdminHandle;
 use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps};
@@ -136,10 +137,14 @@ fn start_and_run(
         }
         Err(error) => {
             let Some(cause) = error.corruption() else { return Err(error) };
-            DataDir::mark_corrupt(&dir, &cause)?;
             if !has_peers(&config) {
+                // Each start finds that kind again, so a store whose files were put back starts.
+                if !matches!(error, NodeError::Store { .. }) {
+                    DataDir::mark_corrupt(&dir, &cause)?;
+                }
                 return Err(NodeError::Corrupt { dir, cause });
             }
+            DataDir::mark_corrupt(&dir, &cause)?;
             // Rejoin in a new process, because old threads may still use the directory.
             tracing::error!(%cause, "this node's data is corrupt; restarting to rejoin");
             tracing::error!(cause = %restart::reexec(), "this node cannot restart");
@@ -292,7 +297,14 @@ impl Node {
         let opened = Arc::clone(&datadir);
         let disk = Disk::default();
         let watched = disk.clone();
-        let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
+        let owned = config.clone();
+        let opening = move || {
+            if !has_peers(&owned) {
+                check_tables(&opened)?;
+            }
+            open_store(&opened, watched)
+        };
+        let store = runtimes.raft.blocking(opening).await?;
         *database = Some(Arc::clone(&store));
         let owned = config.clone();
         let rt = runtimes.raft.clone();
@@ -550,12 +562,23 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
     }
 }
 
+/// Checks the only copy of a ledger before RocksDB opens it for writing, which rearranges its files.
+fn check_tables(datadir: &DataDir) -> Result<(), NodeError> {
+    let dir = datadir.store();
+    // `open_store` creates a missing store, or explains why it cannot be opened.
+    if !dir.exists() {
+        return Ok(());
+    }
+    let Ok(store) = RocksStore::open_intact_part(&dir) else { return Ok(()) };
+    let checked = WatchedStore::new(store, Disk::default());
+    recovery::recover::check_entries(&checked).map_err(|cause| NodeError::Store { dir, cause })
+}
+
 /// Opens the database, and completes a quarantine.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
     let quarantine_dir = datadir.quarantine_dir();
     let is_current = old_version::is_current(datadir);
     let store = {
-        use crate::rocks::{RequiredFiles, RocksStore};
         // After corruption, the node begins with an empty database.
         let exists = datadir.identity().cluster_uuid.is_some() && quarantine_dir.is_none();
         let required = RequiredFiles { store: exists, seq_file: exists };

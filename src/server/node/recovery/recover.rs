@@ -185,14 +185,19 @@ fn make_only_member(
     Ok(RecoveryReport { node: me.name, cluster, backup: backup.to_owned(), summary })
 }
 
-/// Checks every entry and the hash chain, and returns Raft's state. RocksDB finds a corrupt block
-/// only when it is read.
+/// Checks every entry and the hash chain, and returns Raft's state.
 fn verify(store: &dyn Store) -> Result<RaftSummary, StoreError> {
+    check_entries(store)?;
+    export(store, &mut |_| true)?;
+    inspect(store)
+}
+
+/// Reads every entry, because RocksDB finds a corrupt block only when it is read.
+pub(crate) fn check_entries(store: &dyn Store) -> Result<(), StoreError> {
     for column in Column::ALL {
         store.scan(column, &[], &[u8::MAX], &mut |_, _| ControlFlow::Continue(()))?;
     }
-    export(store, &mut |_| true)?;
-    inspect(store)
+    Ok(())
 }
 
 /// Fails if `path` belongs to another user, whose node could not read the files that we write.

@@ -1,7 +1,9 @@
-//! Fuzzes the parsers of EXIF, XMP, IPTC and ICC data, and their containers in JPEG and PNG.
+//! Fuzzes the readers and writers of EXIF, XMP, IPTC and ICC data, and their containers in JPEG and PNG.
 
 use stegcluster_imaging::decode::{ImageFile, is_jpeg};
-use stegcluster_imaging::metadata::{MetadataPolicy, filter_jpeg, repair_after_embed};
+use stegcluster_imaging::metadata::{
+    MetadataPolicy, filter_jpeg, has_position, repair_after_embed,
+};
 
 use crate::images::PIXELS_MAX;
 
@@ -58,11 +60,14 @@ fn filter(file: &[u8]) {
     for policy in [MetadataPolicy::Auto, MetadataPolicy::Drop, MetadataPolicy::Keep] {
         let (filtered, _) = chunks.filtered(policy);
         filtered.needs_png_for_colour();
+        filtered.chunks();
+        assert!(filtered.add_to_jpeg(JPEG).ends_with(b"\xff\xd9"));
         if is_jpeg(file) {
             assert!(filter_jpeg(file, policy).0.ends_with(b"\xff\xd9"));
         }
     }
     if is_jpeg(file) {
+        has_position(file);
         assert!(repair_after_embed(file, file.to_vec()).0.len() <= file.len());
     }
 }

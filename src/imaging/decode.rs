@@ -17,7 +17,7 @@ use super::codecs::{self, Header, Metadata};
 use super::format::{FileFormat, sniff};
 use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
-use super::metadata::{AncillaryChunks, container_losses, filtering_bytes, png_metadata_bytes};
+use super::metadata::{AncillaryChunks, container_losses, png_metadata_bytes, reading_bytes};
 use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
@@ -77,7 +77,7 @@ pub struct ImageInfo {
     pub raster_bytes: u64,
     /// Peak memory for decoding the image upright, including the result but not the file.
     pub decoding_bytes: u64,
-    /// Peak memory for filtering the metadata, apart from copies of the file.
+    /// Peak memory for reading the metadata, apart from copies of the file.
     pub metadata_bytes: u64,
     /// Memory for the DCT coefficients. `None` unless the file is a JPEG with a luma component.
     pub coefficient_bytes: Option<u64>,
@@ -349,7 +349,7 @@ impl<'a> ImageFile<'a> {
         };
         let sample_bytes = if depth == png::BitDepth::Sixteen { 2 } else { 1 };
         let shape = Shape { colours, alpha, sample_bytes, ..worst_case };
-        // The inflater keeps several rows. The crate and `ancillary` both copy metadata.
+        // The inflater keeps several rows. The crate and our reader both copy metadata.
         let working_bytes = 12 * shape.row_bytes() as u64 + 3 * png_metadata_bytes(bytes);
         let mut header = Header::new(shape, working_bytes);
         let info = reader.info();
@@ -365,7 +365,7 @@ impl<'a> ImageFile<'a> {
     pub fn info(&self) -> ImageInfo {
         ImageInfo {
             decoding_bytes: self.decoding_bytes(),
-            metadata_bytes: filtering_bytes(self.file, self.header.metadata.xmp.as_deref()),
+            metadata_bytes: reading_bytes(self.file, self.header.metadata.xmp.as_deref()),
             coefficient_bytes: jpeg::coefficient_bytes(self.file),
             file_bytes: self.file.len() as u64,
             is_jpeg: is_jpeg(self.file),
@@ -453,22 +453,23 @@ impl<'a> ImageFile<'a> {
         self.header.shape
     }
 
-    /// Returns the file's colour information and metadata as PNG chunks. They are adjusted for the
+    /// Reads the file's colour information and its allow-listed metadata. They are adjusted for the
     /// upright image that [`Self::decode_upright`] returns.
     pub fn ancillary(&mut self) -> AncillaryChunks {
-        if self.format == FileFormat::Png {
-            return AncillaryChunks::from_png(self.file, swaps_axes(self.orientation()));
-        }
-        if self.format == FileFormat::Jpeg {
-            return AncillaryChunks::from_jpeg(self.file, self.shape().colours == 1);
-        }
-        let Metadata { icc_profile, exif, xmp } = self.header.metadata.clone();
         let is_grey = self.shape().colours == 1;
-        let tiff = (self.format == FileFormat::Tiff).then_some(self.file);
-        tiff.and_then(|it| {
-            AncillaryChunks::from_tiff(it, is_grey, icc_profile.clone(), xmp.clone())
-        })
-        .unwrap_or_else(|| AncillaryChunks::from_parts(is_grey, icc_profile, exif, xmp))
+        let Metadata { icc_profile, exif, xmp } = &self.header.metadata;
+        let mut metadata = match self.format {
+            FileFormat::Png => AncillaryChunks::from_png(self.file),
+            FileFormat::Jpeg => AncillaryChunks::from_jpeg(self.file, is_grey),
+            _ => {
+                let [profile, exif, xmp] = [icc_profile, exif, xmp].map(Option::as_deref);
+                AncillaryChunks::from_parts(self.file, profile, exif, xmp, is_grey)
+            }
+        };
+        if swaps_axes(self.orientation()) {
+            metadata.swap_axes();
+        }
+        metadata
     }
 
     /// Returns a streaming reader for a non-interlaced PNG, and `Err(self)` for any other file.

@@ -44,17 +44,17 @@ pub enum Loss {
     CameraNumbers,
     /// The header as the camera wrote it.
     #[display(
-        "the file's header was rewritten without any maker note, thumbnail or private data, because \
-         those can hold a position too; the file no longer looks untouched"
+        "the file's header was rewritten without its camera data and thumbnail, because those can \
+         hold a position too; the file no longer looks untouched"
     )]
     CameraHeader,
     /// A depth map.
     #[display("the depth map was removed, so the background blur can no longer be edited")]
     DepthMap,
-    /// A credit or caption.
+    /// Metadata that may have held a credit or a caption.
     #[display(
-        "a credit or caption was removed, because it is corrupt, too long or not text, or has a \
-         position"
+        "a credit or caption may be missing, because some metadata is corrupt, is too long, or \
+         has a position"
     )]
     Caption,
     /// The ICC profile.

@@ -26,10 +26,10 @@ pub fn encode(image: &Image) -> Bytes {
 }
 
 /// Like [`encode`], with another row filter, and with `chunks` before the samples.
-pub fn encode_with<'a>(
+pub fn encode_with(
     image: &Image,
     filter: Filter,
-    chunks: impl IntoIterator<Item = Chunk<'a>>,
+    chunks: impl IntoIterator<Item = Chunk>,
 ) -> Bytes {
     let compression = if is_graphic(image) { Compression::Balanced } else { Compression::Fast };
     write(image.shape, filter, compression, chunks, |writer| writer.write_image_data(&image.raster))
@@ -37,7 +37,7 @@ pub fn encode_with<'a>(
 
 /// Like [`encode_with`], for an image whose pixels repeat a few values. Row filters would only
 /// multiply those.
-pub fn encode_graphic<'a>(image: &Image, chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
+pub fn encode_graphic(image: &Image, chunks: impl IntoIterator<Item = Chunk>) -> Bytes {
     write(image.shape, Filter::NoFilter, Compression::Balanced, chunks, |writer| {
         writer.write_image_data(&image.raster)
     })
@@ -60,11 +60,11 @@ fn file_bytes_max(shape: Shape) -> usize {
     scanlines_bytes + scanlines_bytes / 64
 }
 
-fn write<'a>(
+fn write(
     shape: Shape,
     filter: Filter,
     compression: Compression,
-    chunks: impl IntoIterator<Item = Chunk<'a>>,
+    chunks: impl IntoIterator<Item = Chunk>,
     write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
 ) -> Bytes {
     crate::cancel::checkpoint();
@@ -81,7 +81,7 @@ fn write<'a>(
     encoder.set_filter(filter);
     let written = encoder.write_header().and_then(|mut writer| {
         for chunk in chunks {
-            writer.write_chunk(ChunkType(chunk.kind), chunk.content)?;
+            writer.write_chunk(ChunkType(chunk.kind), &chunk.content)?;
         }
         write_samples(&mut writer)?;
         writer.finish()
@@ -120,7 +120,7 @@ impl DeflatedTail {
 
     /// Returns a PNG with the rows in the slices `top`, followed by this tail. Together they must be the
     /// `top_rows` given to [`Self::new`]. They are compressed like a photo.
-    pub fn encode<'a>(&self, top: &[&[u8]], chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
+    pub fn encode(&self, top: &[&[u8]], chunks: impl IntoIterator<Item = Chunk>) -> Bytes {
         let row_bytes = self.shape.row_bytes();
         let top = top.iter().flat_map(|rows| rows.chunks_exact(row_bytes)).collect_vec();
         let tail_bytes = (row_bytes + 1) * (self.shape.height as usize - top.len());

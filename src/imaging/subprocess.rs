@@ -6,7 +6,7 @@
 //! strings of the result to stdout, each with a length prefix.
 //!
 //! The child also enters the `sandbox` before it reads the file, and on Linux it ends with the thread
-//! that started it. A further argument, a `SideTask`, gives it other work than decoding.
+//! that started it. With a path as a further argument, it checks its sandbox instead of decoding.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -17,13 +17,11 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::ImageError;
 use super::codecs::{self, Header, Metadata};
 use super::format::FileFormat;
-use super::metadata::{self, MetadataPolicy, ReducedXmp};
 use super::sandbox;
 pub use super::sandbox::{Confinement, SandboxCheck};
 use crate::{cancel, limits};
@@ -40,12 +38,10 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 
-/// Makes this process decode all formats but PNG and JPEG in child processes, and also CMYK JPEGs
-/// and large XMP packets. `executable` must call [`run_if_child`] first when it starts. Only the
-/// first call has an effect.
+/// Makes this process decode all formats but PNG and JPEG in child processes, and also CMYK JPEGs.
+/// `executable` must call [`run_if_child`] first when it starts. Only the first call has an effect.
 pub fn enable(executable: PathBuf) {
     EXECUTABLE.get_or_init(|| executable);
-    metadata::isolate_xmp(reduce_xmp);
 }
 
 /// Returns the path of this program, for [`enable`]. On Linux, the path remains valid after a
@@ -236,13 +232,13 @@ pub fn run_if_child() -> Option<ExitCode> {
         return None;
     }
     let task: Task = serde_json::from_slice(arguments.next()?.as_encoded_bytes()).ok()?;
-    let side_task = arguments.next().map(|it| serde_json::from_slice(it.as_encoded_bytes()));
+    let checked_path = arguments.next();
     let served = limit_resources(&task).and_then(|()| {
         // `Stdout` would search the raster for line ends.
         let stdout = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?;
         sandbox::end_with_parent(&stdout)?;
-        if let Some(side_task) = side_task {
-            return serve_side_task(&task, side_task?, stdout.into());
+        if let Some(path) = checked_path {
+            return serve_sandbox_check(Path::new(&path), stdout.into());
         }
         sandbox::enter(&stdout);
         serve(&task, io::stdin().lock(), std::fs::File::from(stdout))
@@ -302,19 +298,23 @@ fn serve(task: &Task, mut stdin: impl Read, mut stdout: impl Write) -> io::Resul
     parts.iter().try_for_each(|part| write_part(&mut stdout, part))
 }
 
-/// Work for a child that decodes no image. The result is JSON, in the place of the raster.
-#[derive(Debug, Serialize, Deserialize)]
-enum SideTask {
-    /// Returns a [`ReducedXmp`] for the packet on stdin.
-    ReduceXmp(MetadataPolicy),
-    /// Returns a [`SandboxCheck`] for this file.
-    CheckSandbox(PathBuf),
-}
-
 /// Starts a decoder's process that tries to read the file at `path`, and to open a socket. Returns
 /// `None` without [`enable`], or if the process fails.
 pub fn check_sandbox(path: &Path) -> Option<SandboxCheck> {
-    run_side_task(&SideTask::CheckSandbox(path.to_owned()), &[], limits::DECODER_BASE_BYTES)
+    EXECUTABLE.get()?;
+    let task = Task {
+        // Only errors name the format, and they are dropped.
+        format: FileFormat::Png,
+        file_bytes: 0,
+        // The result is JSON, in the place of the raster.
+        raster_bytes: Some(RESPONSE_BYTES_MAX),
+        memory_bytes: limits::DECODER_BASE_BYTES,
+        cpu_s: limits::DECODER_BASE_CPU_S,
+    };
+    let mut command = command(&task);
+    command.arg(path);
+    let Ok(Output::Raster(json)) = run(command, &task, &[]) else { return None };
+    serde_json::from_slice(&json).ok()
 }
 
 /// Returns the mechanisms that confine the decoders on this machine, or `None` like
@@ -323,43 +323,8 @@ pub fn confinement() -> Option<Confinement> {
     Some(check_sandbox(EXECUTABLE.get()?)?.confinement)
 }
 
-/// Like [`metadata::reduce_xmp`], but in a child process. Returns `None` if that fails.
-fn reduce_xmp(packet: &[u8], policy: MetadataPolicy) -> Option<ReducedXmp> {
-    run_side_task(&SideTask::ReduceXmp(policy), packet, metadata::xmp_child_bytes(packet.len()))
-}
-
-fn run_side_task<T: DeserializeOwned>(
-    side_task: &SideTask,
-    input: &[u8],
-    memory_bytes: u64,
-) -> Option<T> {
-    EXECUTABLE.get()?;
-    let task = Task {
-        // Only errors name the format, and they are dropped.
-        format: FileFormat::Png,
-        file_bytes: input.len(),
-        raster_bytes: Some(metadata::SMALL_PACKET_BYTES_MAX),
-        memory_bytes,
-        cpu_s: limits::METADATA_CPU_S,
-    };
-    let mut command = command(&task);
-    command.arg(serde_json::to_string(side_task).ok()?);
-    let Ok(Output::Raster(json)) = run(command, &task, input) else { return None };
-    serde_json::from_slice(&json).ok()
-}
-
-fn serve_side_task(task: &Task, side_task: SideTask, mut stdout: std::fs::File) -> io::Result<()> {
-    let json = match side_task {
-        SideTask::CheckSandbox(path) => {
-            serde_json::to_vec(&sandbox::enter_and_check(&stdout, &path))?
-        }
-        SideTask::ReduceXmp(policy) => {
-            sandbox::enter(&stdout);
-            let mut packet = vec![0; task.file_bytes];
-            io::stdin().read_exact(&mut packet)?;
-            serde_json::to_vec(&metadata::reduce_xmp(&packet, policy))?
-        }
-    };
+fn serve_sandbox_check(path: &Path, mut stdout: std::fs::File) -> io::Result<()> {
+    let json = serde_json::to_vec(&sandbox::enter_and_check(&stdout, path))?;
     write_part(&mut stdout, &serde_json::to_vec(&Response::Ok(None))?)?;
     write_part(&mut stdout, &json)
 }

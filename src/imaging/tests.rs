@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use stegcluster_fixtures::images::noise;
 
 use super::decode::{Image, ImageFile, RowReader, Shape};
-use super::metadata::{AncillaryChunks, MetadataPolicy, SIGNATURE, write};
+use super::metadata::{AncillaryChunks, MetadataPolicy, SIGNATURE};
 use super::png::{self, DeflatedTail};
 
 /// Returns photo-like noise, in which neighbouring samples differ only a little.
@@ -44,7 +44,7 @@ fn convert(file: &[u8], metadata: MetadataPolicy) -> Bytes {
     let mut source = ImageFile::open(file).unwrap();
     let ancillary = source.ancillary();
     let image = source.decode_upright().unwrap();
-    png::encode_with(&image, Filter::Adaptive, ancillary.for_stego(metadata).chunks())
+    png::encode_with(&image, Filter::Adaptive, ancillary.for_stego(metadata).0.chunks())
 }
 
 fn decode(file: &[u8]) -> Image {
@@ -138,18 +138,22 @@ fn flat_graphics_compress_well() {
     assert!(size * 50 < samples, "{size} bytes for {samples}");
 }
 
+/// Appends a chunk with its length and its checksum.
+pub(crate) fn write_chunk(kind: [u8; 4], content: &[u8], out: &mut Vec<u8>) {
+    let checked = [&kind, content].concat();
+    out.extend((content.len() as u32).to_be_bytes());
+    out.extend(&checked);
+    out.extend(crc32fast::hash(&checked).to_be_bytes());
+}
+
 /// Inserts chunks before and after the samples of a file.
 fn with_chunks(file: &[u8], before: &[([u8; 4], &[u8])], after: &[([u8; 4], &[u8])]) -> Vec<u8> {
     let (start, rest) = file.split_at(33);
     let (samples, end) = rest.split_at(rest.len() - 12);
     let mut all = start.to_vec();
-    before
-        .iter()
-        .for_each(|(kind, content)| write(*kind, &mut all, |out| out.extend_from_slice(content)));
+    before.iter().for_each(|(kind, content)| write_chunk(*kind, content, &mut all));
     all.extend_from_slice(samples);
-    after
-        .iter()
-        .for_each(|(kind, content)| write(*kind, &mut all, |out| out.extend_from_slice(content)));
+    after.iter().for_each(|(kind, content)| write_chunk(*kind, content, &mut all));
     all.extend_from_slice(end);
     all
 }
@@ -193,7 +197,8 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
     let kept = ancillary(MetadataPolicy::Keep);
     assert_eq!(kept[..4], colour);
     let kinds: Vec<&[u8; 4]> = kept[4..].iter().map(|(kind, _)| kind).collect();
-    assert_eq!(kinds, [b"eXIf", b"tEXt", b"tEXt", b"tIME"]);
+    assert_eq!(kinds, [b"eXIf", b"iTXt"]);
+    assert!(kept[4..].iter().all(|(_, block)| block.windows(8).any(|text| text == b"somebody")));
     let orientation = Orientation::from_exif_chunk(&kept[4].1);
     assert!(matches!(orientation, None | Some(Orientation::NoTransforms)), "{orientation:?}");
     // A second conversion must not rotate the image again.
@@ -201,7 +206,7 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
 }
 
 #[test]
-fn jpeg_icc_profile_and_exif_become_chunks() {
+fn jpeg_icc_profile_becomes_a_chunk_and_its_orientation_does_not() {
     use image::ImageEncoder;
     let mut profile = vec![0; 200];
     profile[16..20].copy_from_slice(b"RGB ");
@@ -215,15 +220,14 @@ fn jpeg_icc_profile_and_exif_become_chunks() {
         chunks(&convert(&file, metadata)).into_iter().map(|(kind, _)| kind).collect()
     };
     assert_eq!(kinds(MetadataPolicy::Drop)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
-    assert_eq!(kinds(MetadataPolicy::Keep)[..4], [*b"IHDR", *b"iCCP", *b"eXIf", *b"IDAT"]);
+    assert_eq!(kinds(MetadataPolicy::Keep)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
     let png = convert(&file, MetadataPolicy::Keep);
     let mut reader = stegcluster_fixtures::images::reference_decoder(&png);
     assert_eq!(reader.icc_profile().unwrap(), Some(profile.clone()));
     assert_eq!(reader.orientation().unwrap(), Orientation::NoTransforms);
     // A CMYK profile does not fit RGB samples.
     profile[16..20].copy_from_slice(b"CMYK");
-    let none = AncillaryChunks::from_parts(false, Some(profile), None, None);
-    assert_eq!(none, AncillaryChunks::default());
+    assert!(!AncillaryChunks::from_parts(&[], Some(&profile), None, None, false).has_profile());
 }
 
 #[test]

@@ -7,7 +7,7 @@ pub fn describe(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::KeepLocation => "--metadata all keeps it",
         Remedy::RemoveLocation => {
-            "--metadata no-location removes it, and also the maker note and the thumbnail"
+            "--metadata no-location removes it, and also the camera data and the thumbnail"
         }
         Remedy::RemoveMetadata => "--metadata none removes all camera data and text",
         Remedy::FillWhite => "add --background white to fill it",

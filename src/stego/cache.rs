@@ -29,8 +29,8 @@ pub(crate) struct PixelCover {
     pub image: Image,
     /// The perceptual hash. `None` if the cover has too little detail to be recognised.
     pub pdq: Option<PdqHash>,
-    /// What a stego PNG lacks, compared with the cover's file.
-    pub losses: Vec<Loss>,
+    /// What the decoded image lacks, compared with the cover's file.
+    decoding_losses: Vec<Loss>,
     /// True if the compression of the cover's file has discarded detail.
     pub is_lossy: bool,
     sha256: Digest,
@@ -57,7 +57,7 @@ impl PixelCover {
     fn new(
         image: Image,
         pdq: Option<PdqHash>,
-        losses: Vec<Loss>,
+        decoding_losses: Vec<Loss>,
         is_lossy: bool,
         sha256: Digest,
         ancillary: AncillaryChunks,
@@ -65,7 +65,7 @@ impl PixelCover {
         Self {
             image,
             pdq,
-            losses,
+            decoding_losses,
             is_lossy,
             sha256,
             ancillary,
@@ -88,7 +88,7 @@ impl PixelCover {
             Self::new(
                 image,
                 self.pdq,
-                self.losses.clone(),
+                self.decoding_losses.clone(),
                 self.is_lossy,
                 key,
                 self.ancillary.clone(),
@@ -133,7 +133,14 @@ impl PixelCover {
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
     pub fn encode(&self, top: Vec<u8>, metadata: MetadataPolicy) -> Bytes {
         let image = self.extend(top);
-        png::encode_with(&image, Filter::Adaptive, self.ancillary.for_stego(metadata).chunks())
+        png::encode_with(&image, Filter::Adaptive, self.ancillary.for_stego(metadata).0.chunks())
+    }
+
+    /// Returns what a stego PNG lacks, compared with the cover's file.
+    pub fn losses(&self, metadata: MetadataPolicy) -> Vec<Loss> {
+        let (_, mut removed) = self.ancillary.for_stego(metadata);
+        removed.retain(|loss| !self.decoding_losses.contains(loss));
+        [self.decoding_losses.clone(), removed].concat()
     }
 
     /// A faster [`Self::encode`], whose PNG structure may reveal that stegcluster wrote the file.
@@ -145,8 +152,7 @@ impl PixelCover {
         cache: &CoverCache,
     ) -> Bytes {
         let shape = self.image.shape;
-        let ancillary = self.ancillary.for_stego(metadata);
-        let chunks = ancillary.chunks();
+        let chunks = self.ancillary.for_stego(metadata).0.chunks();
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.
         let changed = (top.len() / shape.row_bytes()) as u32;

@@ -94,7 +94,7 @@ impl Codec {
         Ok(StegoImage {
             file,
             method: plan.method,
-            warnings: warnings(risk, overwrites, &cover.losses),
+            warnings: warnings(risk, overwrites, &cover.losses(params.metadata)),
             cover_info: cover_info(&shape, plan),
             pdq: cover.pdq,
         })

@@ -1092,7 +1092,7 @@ mod hostile {
         }
     }
 
-    /// Texts and colour profiles are copied and never inflated, however many there are.
+    /// A colour profile is copied and unknown texts are skipped, without inflating either.
     #[test]
     fn compressed_metadata_is_not_inflated() {
         let rows = zlib(&[0; 20 * 21]);

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 /// A change of the request that helps.
 /// - `keep_location`: Set `metadata` to `all`.
-/// - `remove_location`: Set `metadata` to `no-location`. That also removes the maker note and the thumbnail.
+/// - `remove_location`: Set `metadata` to `no-location`. That also removes the camera data and the thumbnail.
 /// - `remove_metadata`: Set `metadata` to `none`.
 /// - `fill_white`, `fill_black`: Set `background` to that colour.
 /// - `fill`: Set `background` to either colour.

@@ -46,9 +46,9 @@ impl Background {
 }
 
 /// Which metadata of its input an image keeps. Colours and orientation are always kept.
-/// - `all`: Also the location.
-/// - `no-location`: Credit, caption, dates and camera settings, but no GPS position, place name or address.
-/// - `none`: No text, date or camera data.
+/// - `all`: Also the GPS position. A stego JPEG that is made from a JPEG keeps its whole header.
+/// - `no-location`: Creator, copyright, credit, title, caption, keywords and date.
+/// - `none`: No text and no date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Metadata {

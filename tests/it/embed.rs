@@ -60,7 +60,7 @@ fn no_location_removes_places_and_announces_free_text() {
         assert!(output.status.success(), "{said}");
         let file = std::fs::read(dir.path(out)).unwrap();
         let file = String::from_utf8_lossy(&file);
-        assert_eq!(file.contains("Example"), flags == "--metadata all", "{flags} {out}");
+        assert!(!file.contains("Example"), "{flags} {out}");
         assert!(file.contains(caption));
         assert_eq!(said.contains("keeps free text"), !caption.is_empty(), "{flags} {out}: {said}");
     }

@@ -10,8 +10,6 @@ use std::time::Duration;
 use stegcluster_fixtures::{has_kernel_file, skip};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::{Image, ImageFile};
-use stegcluster_imaging::loss::Loss;
-use stegcluster_imaging::metadata::{MetadataPolicy, filter_jpeg};
 use stegcluster_imaging::subprocess::{self, SandboxCheck};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
@@ -63,37 +61,6 @@ fn all_formats_decode_to_the_same_pixels_in_the_sandbox() {
         assert!(expected.is_ok(), "{}: {expected:?}", path.display());
         assert!(decode(path) == *expected, "{}", path.display());
     }
-}
-
-/// Returns a JPEG whose extended XMP has a title, a GPS position, and `padding`.
-fn jpeg_with_xmp(padding: &str) -> Vec<u8> {
-    let packet = format!(
-        "<r:RDF xmlns:r='http://www.w3.org/1999/02/22-rdf-syntax-ns#'><r:Description \
-         xmlns:d='http://purl.org/dc/elements/1.1/' d:title='Harbour' GPSLatitude='52,30N'>\
-         {padding}</r:Description></r:RDF>"
-    );
-    let mut file = b"\xff\xd8".to_vec();
-    for part in packet.as_bytes().chunks(65_000) {
-        let content = [b"http://ns.adobe.com/xmp/extension/\0", &[0; 40][..], part].concat();
-        file.extend(
-            [&[0xff, 0xe1], &(content.len() as u16 + 2).to_be_bytes(), &content[..]].concat(),
-        );
-    }
-    file.extend(&include_bytes!("../../fuzz/seeds/decode/rgb.jpg")[2..]);
-    file
-}
-
-#[test]
-fn large_xmp_is_parsed_in_a_child_with_limited_memory() {
-    LazyLock::force(&UNCONFINED);
-    let filtered = |padding: &str| {
-        let (copy, losses) = filter_jpeg(&jpeg_with_xmp(padding), MetadataPolicy::Auto);
-        (String::from_utf8_lossy(&copy).contains("Harbour"), losses)
-    };
-    assert_eq!(filtered(&"<r:li>an ancestor</r:li>".repeat(20_000)), (true, vec![Loss::Gps]));
-    // Without a memory limit, this packet would be parsed too.
-    let attributes = "<e a='' b='' c='' d='' e='' f='' g='' h=''/>".repeat(160_000);
-    assert_eq!(filtered(&attributes), (false, vec![Loss::Caption]));
 }
 
 #[test]

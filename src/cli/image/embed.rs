@@ -75,8 +75,8 @@ pub struct EmbedArgs {
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
     ///
-    /// no-location keeps the credit, caption, dates and camera settings. It rewrites the header without
-    /// the position, place names, the maker note, the thumbnail and private data.
+    /// no-location writes a new header with only the creator, copyright, credit, title, caption,
+    /// keywords and date.
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Print a line of JSON

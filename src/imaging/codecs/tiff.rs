@@ -27,8 +27,8 @@ const TAG_REFERENCE_BLACK_WHITE: u16 = 532;
 const TAG_XMP: u16 = 700;
 const TAG_ICC_PROFILE: u16 = 34675;
 const TAG_DNG_VERSION: u16 = 50706;
-/// The text tags that become EXIF data: description, make, model, date, artist and copyright.
-const TEXT_TAGS: [u16; 6] = [270, 271, 272, 306, 315, 33432];
+/// The text tags of a BigTIFF that become EXIF data: description, artist and copyright.
+const TEXT_TAGS: [u16; 3] = [270, 315, 33432];
 
 const COMPRESSION_JPEG: u64 = 7;
 /// The photometric interpretations of sensor data: colour filter array and linear RAW.

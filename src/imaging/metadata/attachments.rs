@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use memchr::memmem;
 
-use super::chunks::{ChunkIter, SIGNATURE};
-use super::exif::Tiff;
-use super::policy::{be32, contains_any};
+use super::bytes::{be32, contains_any};
+use super::chunks::{SIGNATURE, stored_chunks};
+use super::ifd::{FIRST_POINTER, Tiff};
 use crate::jpeg::segments::{APP1, APP2, APP11, EOI, SOI, SOS, Segment, segments};
 use crate::loss::Loss;
 
@@ -44,8 +44,8 @@ pub(crate) fn container_losses(file: &[u8]) -> Vec<Loss> {
         report(Loss::Video, contains_video(trailer));
         report(Loss::Frames, !trailer.is_empty() && has_several_views(file));
         report(Loss::DepthMap, contains_any(file, &DEPTH_MAPS));
-    } else if let Some(chunks) = file.strip_prefix(&SIGNATURE) {
-        report(Loss::GainMap, ChunkIter::new(chunks).any(|chunk| &chunk.kind == b"gdAT"));
+    } else if file.starts_with(&SIGNATURE) {
+        report(Loss::GainMap, stored_chunks(file).any(|chunk| chunk.kind == b"gdAT"));
     } else if matches!(file.get(4..8), Some(b"ftyp" | b"JXL ")) {
         let find = |kind: &[u8]| boxes(file).find(|(other, _)| *other == kind);
         let meta = find(b"meta").map_or(&[][..], |(_, content)| content);
@@ -120,8 +120,8 @@ impl<'a> MpIndex<'a> {
         let is_mpf = |s: &Segment| s.kind == APP2 && s.content(file).starts_with(b"MPF\0");
         let segment = header(file).find(is_mpf)?;
         let tiff = Tiff::new(&segment.content(file)[4..])?;
-        let entry = tiff.find(4, MP_ENTRY)?;
-        let size = entry.value?.len() / MP_ENTRY_BYTES * MP_ENTRY_BYTES;
+        let entry = tiff.find(FIRST_POINTER, MP_ENTRY)?;
+        let size = entry.value.len() / MP_ENTRY_BYTES * MP_ENTRY_BYTES;
         let entries = entry.offset..entry.offset + size;
         Some(Self { tiff, base: segment.bytes.start + 8, entries })
     }

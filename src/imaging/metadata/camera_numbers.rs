@@ -9,7 +9,7 @@ use std::ops::Range;
 use memchr::memmem;
 
 use super::attachments::{appended_images, header, primary_end};
-use super::exif::{EXIF_POINTER, Tiff};
+use super::ifd::{EXIF_POINTER, FIRST_POINTER, Tiff};
 use crate::jpeg::segments::{APP1, DQT, SOS, Segment, segments};
 
 const MAKER_NOTE: u16 = 0x927c;
@@ -82,8 +82,8 @@ fn exif_range(file: &[u8]) -> Option<Range<usize>> {
 /// Returns where the maker note is in the TIFF structure `exif`.
 fn maker_note(exif: &[u8]) -> Option<Range<usize>> {
     let tiff = Tiff::new(exif)?;
-    let entry = tiff.find(tiff.find(4, EXIF_POINTER)?.offset, MAKER_NOTE)?;
-    Some(entry.offset..entry.offset + entry.value?.len())
+    let entry = tiff.find(tiff.find(FIRST_POINTER, EXIF_POINTER)?.offset, MAKER_NOTE)?;
+    Some(entry.offset..entry.offset + entry.value.len())
 }
 
 /// Iterates over each length and offset that a camera might state, if it depends on the scan. A cover

@@ -1,18 +1,16 @@
-//! Rebuilds a JPEG from the segments that a decoder needs and the allow-listed metadata.
+//! Rebuilds a JPEG from the segments that a decoder needs, and new blocks of metadata.
 
-use itertools::chain;
+use image::metadata::Orientation;
 
 use super::attachments::container_losses;
-use super::budget::PACKET_BYTES_MAX;
-use super::exif::{Exif, TIFF_IPTC, TIFF_XMP, Tiff};
-use super::geotag::has_geotag;
-use super::icc::{PART_BYTES_MAX, filter_profile};
-use super::iptc::Iptc;
-use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
-use super::xmp::{Xmp, names_latitude};
+use super::blocks::Blocks;
+use super::exif::{self, CENTIMETRES_PER_INCH, Target};
+use super::fields::Fields;
+use super::policy::MetadataPolicy;
+use super::{icc, iptc, xmp};
 use crate::jpeg::segments::{
-    APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
-    next_segment, write_segment,
+    APP0, APP1, APP2, APP13, APP14, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment, next_segment,
+    write_segment,
 };
 use crate::loss::Loss;
 
@@ -20,100 +18,118 @@ use crate::loss::Loss;
 const JFIF: &[u8] = b"JFIF\0";
 const EXIF: &[u8] = b"Exif\0\0";
 const XMP: &[u8] = b"http://ns.adobe.com/xap/1.0/\0";
-const EXTENDED_XMP: &[u8] = b"http://ns.adobe.com/xmp/extension/\0";
 const ICC: &[u8] = b"ICC_PROFILE\0";
 const PHOTOSHOP: &[u8] = b"Photoshop 3.0\0";
 
-/// Maximum number of EXIF blocks, of XMP packets, and of comments that are read.
-const REPEATS_MAX: usize = 16;
-/// Maximum number of segments that are read for a container that spans several.
+/// Maximum number of segments of one kind that are collected. A profile can have no more.
 const PARTS_MAX: usize = 255;
+/// Maximum size of the part of a profile in one segment.
+const PROFILE_PART_BYTES_MAX: usize = 65_519;
 
-/// Returns the JPEG with only the segments needed for decoding and the metadata that `policy`
+/// The version, unit, horizontal density and vertical density of a JFIF segment.
+type Jfif = [u8; 7];
+
+/// Returns the JPEG with only the segments needed for decoding and the fields that `policy`
 /// allows, and the losses to report. Entropy-coded data and orientation are unchanged. The result
 /// always ends with EOI, so it does not show whether `file` was truncated.
 pub fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
-    let mut filter = Filter::new(policy);
-    filter.losses = container_losses(file);
     let raw = RawMetadata::new(file);
+    let mut fields = raw.fields().filtered(policy);
+    let stored_profile = raw.profile();
+    let profile = stored_profile.as_deref().and_then(icc::checked);
+    if stored_profile.is_some() && profile.is_none() {
+        fields.report(Loss::ColourProfile);
+    }
+    let orientation = raw.blocks.exif.iter().find_map(|block| Orientation::from_exif_chunk(block));
+    let orientation = orientation.unwrap_or(Orientation::NoTransforms);
+    let copy = rebuild(file, raw.jfif, orientation, profile, &fields);
+    (copy, [container_losses(file), fields.losses].concat())
+}
+
+/// Returns an upright JPEG that we encoded, with this metadata. Leaves out a profile of another colour
+/// space.
+pub(super) fn with_metadata(file: &[u8], mut profile: Option<&[u8]>, fields: &Fields) -> Vec<u8> {
+    let is_grey = matches!(frame_header(file), Some([_, _, _, _, _, 1, ..]));
+    profile.take_if(|profile| !icc::matches_colour_space(profile, is_grey));
+    let mut jfif = RawMetadata::new(file).jfif;
+    if let Some(jfif) = &mut jfif
+        && let Some(resolution) = fields.resolution
+    {
+        let [[x0, x1], [y0, y1]] =
+            resolution.map(|pixels| u16::try_from(pixels).unwrap_or(u16::MAX).to_be_bytes());
+        jfif[2..].copy_from_slice(&[1, x0, x1, y0, y1]);
+    }
+    rebuild(file, jfif, Orientation::NoTransforms, profile, fields)
+}
+
+/// Returns the image of `file` behind a new header.
+fn rebuild(
+    file: &[u8],
+    jfif: Option<Jfif>,
+    orientation: Orientation,
+    profile: Option<&[u8]>,
+    fields: &Fields,
+) -> Vec<u8> {
     let mut out = Vec::with_capacity(file.len() + 1024);
     out.extend([0xff, SOI]);
-    raw.filtered(&mut filter).write_segments(&mut filter, &mut out);
+    let mut in_jfif = Fields::default();
+    if let Some(jfif) = jfif {
+        // The last two bytes are the width and height of the thumbnail.
+        write_segment(APP0, &[JFIF, &jfif, &[0, 0]], &mut out);
+        add_jfif_resolution(jfif, &mut in_jfif);
+    }
+    let has_resolution = in_jfif.resolution == fields.resolution;
+    let [width, height] = match frame_header(file) {
+        Some(&[_, h0, h1, w0, w1, ..]) => [[w0, w1], [h0, h1]].map(u16::from_be_bytes),
+        _ => [0, 0],
+    };
+    let target = Target::Jpeg { width, height, orientation, has_resolution };
+    if let Some(block) = exif::write(fields, target) {
+        write_segment(APP1, &[EXIF, &block], &mut out);
+    }
+    if let Some(packet) = xmp::write(fields) {
+        write_segment(APP1, &[XMP, &packet], &mut out);
+    }
+    let parts = profile.unwrap_or_default().chunks(PROFILE_PART_BYTES_MAX);
+    let count = parts.len() as u8;
+    for (part, number) in parts.zip(1..=count) {
+        write_segment(APP2, &[ICC, &[number, count], part], &mut out);
+    }
+    if let Some(resource) = iptc::write(fields) {
+        write_segment(APP13, &[PHOTOSHOP, &resource], &mut out);
+    }
     write_image(file, &mut out);
-    (out, filter.losses)
+    out
 }
 
-/// The allow-listed metadata of an image.
-#[derive(Default)]
-pub(super) struct FilteredMetadata {
-    pub profile: Option<Vec<u8>>,
-    pub exif: Exif,
-    pub xmp: Xmp,
-    pub iptc: Iptc,
-    pub comments: Vec<Vec<u8>>,
-    pub jfif: Option<Jfif>,
-}
-
-impl FilteredMetadata {
-    pub fn has_free_text(&self) -> bool {
-        self.exif.has_free_text()
-            || self.xmp.has_free_text()
-            || self.iptc.has_free_text()
-            || !self.comments.is_empty()
+fn add_jfif_resolution([_, _, unit, x0, x1, y0, y1]: Jfif, fields: &mut Fields) {
+    let densities = [[x0, x1], [y0, y1]].map(|density| u16::from_be_bytes(density).into());
+    match unit {
+        1 => fields.add_resolution(densities, 1.0),
+        2 => fields.add_resolution(densities, CENTIMETRES_PER_INCH),
+        _ => {}
     }
 }
 
-/// The version, unit, horizontal density and vertical density of a JFIF segment.
-pub(super) type Jfif = [u8; 7];
-
-impl FilteredMetadata {
-    /// Appends the segments that follow SOI.
-    pub fn write_segments(&self, filter: &mut Filter, out: &mut Vec<u8>) {
-        if let Some(jfif) = &self.jfif {
-            // The last two bytes are the width and height of the thumbnail.
-            write_segment(APP0, &[JFIF, jfif, &[0, 0]], out);
-        }
-        if let Some(exif) = self.exif.to_bytes() {
-            write_segment(APP1, &[EXIF, &exif], out);
-        }
-        if let Some(packet) = self.xmp.to_bytes(filter) {
-            write_segment(APP1, &[XMP, &packet], out);
-        }
-        let parts = self.profile.as_deref().unwrap_or_default().chunks(PART_BYTES_MAX);
-        let count = parts.len() as u8;
-        for (part, number) in parts.zip(1..=count) {
-            write_segment(APP2, &[ICC, &[number, count], part], out);
-        }
-        if let Some(resources) = self.iptc.to_resources() {
-            write_segment(APP13, &[PHOTOSHOP, &resources], out);
-        }
-        for comment in &self.comments {
-            write_segment(COMMENT, &[comment], out);
-        }
-    }
-}
-
-/// The unfiltered metadata of a JPEG, without the identifiers of its segments.
+/// The metadata of a JPEG, without the identifiers of its segments. Extended XMP is left out: writers
+/// move only the largest properties there, such as a depth map.
 #[derive(Default)]
 pub(super) struct RawMetadata<'a> {
-    pub jfif: Option<Jfif>,
-    pub exif: Vec<&'a [u8]>,
-    pub xmp: Vec<&'a [u8]>,
-    /// The parts, each with its position.
-    pub extended_xmp: Vec<(usize, &'a [u8])>,
-    profile: Vec<(usize, &'a [u8])>,
-    photoshop: Vec<&'a [u8]>,
-    comments: Vec<&'a [u8]>,
+    jfif: Option<Jfif>,
+    pub blocks: Blocks<'a>,
+    /// The parts of the profile, each with its number.
+    profile: Vec<(u8, &'a [u8])>,
 }
 
 impl<'a> RawMetadata<'a> {
     pub fn new(file: &'a [u8]) -> Self {
-        fn push<T>(list: &mut Vec<T>, count_max: usize, item: Option<T>) {
-            if list.len() < count_max {
-                list.extend(item);
+        fn push<T>(list: &mut Vec<T>, item: Option<impl Into<T>>) {
+            if list.len() < PARTS_MAX {
+                list.extend(item.map(Into::into));
             }
         }
         let mut raw = Self::default();
+        let mut resources: Vec<&[u8]> = Vec::new();
         let mut is_header = true;
         for segment in primary_segments(file) {
             let content = segment.content(file);
@@ -125,85 +141,42 @@ impl<'a> RawMetadata<'a> {
                 }
                 APP1 => {
                     // Some cameras pad the identifier with another byte than zero.
-                    let exif = after(&EXIF[..5]).and_then(|rest| rest.get(1..));
-                    push(&mut raw.exif, REPEATS_MAX, exif);
-                    push(&mut raw.xmp, REPEATS_MAX, after(XMP));
-                    // A digest of 32 bytes and the total size precede the offset.
-                    let part = after(EXTENDED_XMP)
-                        .and_then(|rest| Some((be32(rest, 36)?, rest.get(40..)?)));
-                    push(&mut raw.extended_xmp, PACKET_BYTES_MAX >> 16, part);
+                    push(&mut raw.blocks.exif, after(&EXIF[..5]).and_then(|rest| rest.get(1..)));
+                    push(&mut raw.blocks.xmp, after(XMP));
                 }
                 APP2 => {
                     let part = after(ICC).and_then(<[u8]>::split_first_chunk);
-                    let part = part.map(|([number, _], part)| (usize::from(*number), part));
-                    push(&mut raw.profile, PARTS_MAX, part);
+                    push(&mut raw.profile, part.map(|([number, _], part)| (*number, part)));
                 }
-                APP13 => push(&mut raw.photoshop, PARTS_MAX, after(PHOTOSHOP)),
-                COMMENT => push(&mut raw.comments, REPEATS_MAX, Some(content)),
+                APP13 => push(&mut resources, after(PHOTOSHOP)),
                 _ => {}
             }
         }
-        // Some programs store XMP and IPTC in TIFF tags instead.
-        let tiff = raw.exif.first().and_then(|exif| Tiff::new(exif));
-        let tag = |tag: u16| tiff?.find(4, tag)?.value;
-        if raw.xmp.is_empty() {
-            raw.xmp.extend(tag(TIFF_XMP));
-        }
-        if raw.photoshop.is_empty() {
-            raw.photoshop.extend(tag(TIFF_IPTC));
-        }
+        // Photoshop's resources continue from one segment to the next.
+        raw.blocks.iptc.push(resources.concat().into());
+        raw.profile.sort_by_key(|(number, _)| *number);
         raw
     }
 
     /// Returns the ICC profile, if there is one.
     pub fn profile(&self) -> Option<Vec<u8>> {
-        Some(join(&self.profile)).filter(|profile| !profile.is_empty())
+        let parts: Vec<&[u8]> = self.profile.iter().map(|(_, part)| *part).collect();
+        Some(parts.concat()).filter(|profile| !profile.is_empty())
     }
 
-    /// Returns true if there is a GPS position. Only searches the XMP, because parsing it takes much
-    /// time and memory.
-    pub fn has_position(&self) -> bool {
-        let mut filter = Filter::new(MetadataPolicy::Auto);
-        self.exif.iter().for_each(|exif| Exif::default().read(exif, &mut filter));
-        let extended_xmp = self.extended_xmp.iter().map(|(_, part)| part);
-        let mut texts = chain!(&self.xmp, extended_xmp, &self.photoshop, &self.comments);
-        filter.losses.contains(&Loss::Gps)
-            || texts.any(|text| names_latitude(text) || has_geotag(text))
+    /// Reads the allow-listed fields.
+    pub fn fields(&self) -> Fields {
+        let mut fields = self.blocks.read();
+        if let Some(jfif) = self.jfif {
+            add_jfif_resolution(jfif, &mut fields);
+        }
+        fields
     }
-
-    /// Returns what `filter` allows. Extended XMP is merged into the main packet.
-    pub fn filtered(&self, filter: &mut Filter) -> FilteredMetadata {
-        let profile = self.profile().and_then(|profile| filter_profile(&profile, filter));
-        let mut metadata =
-            FilteredMetadata { profile, jfif: self.jfif, ..FilteredMetadata::default() };
-        // A segment without a TIFF header continues the previous one.
-        for parts in self.exif.chunk_by(|_, next| Tiff::new(next).is_none()) {
-            metadata.exif.read(&parts.concat(), filter);
-        }
-        self.xmp.iter().for_each(|packet| metadata.xmp.read(packet, filter));
-        if !self.extended_xmp.is_empty() {
-            metadata.xmp.read(&join(&self.extended_xmp), filter);
-        }
-        metadata.iptc.read(&self.photoshop.concat(), filter);
-        if filter.policy != MetadataPolicy::Drop {
-            let comments = self.comments.iter().map(|comment| trim_nulls(comment));
-            let comments = comments.filter(|text| !text.is_empty() && filter.accepts(text));
-            metadata.comments = comments.map(<[u8]>::to_vec).collect();
-        }
-        metadata
-    }
-}
-
-/// Concatenates parts in the order of their positions.
-fn join(parts: &[(usize, &[u8])]) -> Vec<u8> {
-    let mut parts = parts.to_vec();
-    parts.sort_by_key(|(position, _)| *position);
-    parts.iter().map(|(_, part)| *part).collect::<Vec<_>>().concat()
 }
 
 /// Iterates over the segments of the first image, without restart markers. The last one is EOI, the
 /// SOI of the next image, or the last in a truncated file.
-fn primary_segments(file: &[u8]) -> impl Iterator<Item = Segment> {
+pub(super) fn primary_segments(file: &[u8]) -> impl Iterator<Item = Segment> {
     let mut position = Some(2);
     let mut has_scan = false;
     std::iter::from_fn(move || {
@@ -232,13 +205,13 @@ fn primary_segments(file: &[u8]) -> impl Iterator<Item = Segment> {
 }
 
 /// Returns the content of the frame header: precision, height, width and components.
-pub(super) fn frame_header(file: &[u8]) -> Option<&[u8]> {
+fn frame_header(file: &[u8]) -> Option<&[u8]> {
     let is_frame = |kind| matches!(kind, 0xc0..=0xcf) && !matches!(kind, DHT | 0xc8 | 0xcc);
     primary_segments(file).find(|segment| is_frame(segment.kind)).map(|frame| frame.content(file))
 }
 
 /// Appends the segments that a decoder needs, the entropy-coded data, and EOI.
-pub(super) fn write_image(file: &[u8], out: &mut Vec<u8>) {
+fn write_image(file: &[u8], out: &mut Vec<u8>) {
     let header = primary_segments(file).take_while(|segment| segment.kind != SOS);
     let mut adobe = None;
     let mut motion_jpeg = None;

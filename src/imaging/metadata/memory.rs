@@ -1,34 +1,20 @@
-//! Estimates the memory for filtering a file's metadata, without parsing or inflating it.
+//! Estimates the memory for reading a file's metadata, without parsing or inflating it.
 
-use super::budget::{inflated_profile_bytes, inflated_text_bytes, xmp_bytes};
-use super::chunks::{ChunkIter, SIGNATURE};
+use super::chunks::{self, SIGNATURE};
 use super::jpeg::RawMetadata;
+use super::{exif, xmp};
 
-/// Inflated data is in memory this many times: in a buffer that doubles, and in its copies.
-const INFLATED_COPIES: u64 = 4;
-
-/// Returns the peak memory for filtering the metadata of `file`, apart from copies of its bytes.
+/// Returns the peak memory for reading the metadata of `file`, apart from copies of its bytes.
 /// `xmp` is the packet from its header, which counts for formats other than JPEG and PNG.
-pub(crate) fn filtering_bytes(file: &[u8], xmp: Option<&[u8]>) -> u64 {
-    if let Some(chunks) = file.strip_prefix(&SIGNATURE) {
-        let inflated_text = inflated_text_bytes(chunks);
-        let mut profile = 0;
-        let mut largest_text = inflated_text;
-        for chunk in ChunkIter::new(chunks) {
-            match &chunk.kind {
-                b"iCCP" => profile = profile.max(inflated_profile_bytes(chunk.content)),
-                b"tEXt" | b"iTXt" => largest_text = largest_text.max(chunk.content.len()),
-                _ => {}
-            }
-        }
-        INFLATED_COPIES * (profile + inflated_text) as u64 + xmp_bytes(largest_text)
+pub(crate) fn reading_bytes(file: &[u8], xmp: Option<&[u8]>) -> u64 {
+    let bytes = if file.starts_with(&SIGNATURE) {
+        chunks::reading_bytes(file)
     } else if file.starts_with(b"\xff\xd8") {
-        let raw = RawMetadata::new(file);
-        let extended = raw.extended_xmp.iter().map(|(_, part)| part.len()).sum();
-        xmp_bytes(raw.xmp.iter().map(|packet| packet.len()).fold(extended, usize::max))
+        RawMetadata::new(file).blocks.reading_bytes()
     } else {
-        xmp_bytes(xmp.map_or(0, <[u8]>::len))
-    }
+        exif::PARSER_BYTES_MAX.max(xmp::reading_bytes(xmp.map_or(0, <[u8]>::len)))
+    };
+    bytes as u64
 }
 
 /// Returns the size of a PNG without its image data.

@@ -1,20 +1,23 @@
-//! Selects which of an input's metadata is copied into an output image.
+//! Writes the metadata of an output image afresh, from an allow-list of its input's fields.
 //!
-//! A watermarked copy gets only allow-listed metadata, so that it contains no unmarked rendition of
-//! the image. Each container is parsed and written anew; nothing unknown is copied.
+//! No block of the input is copied or edited. So a watermarked copy has no unmarked preview, and no
+//! location that we do not know of. Only a stego JPEG may keep its header: see [`repair_after_embed`].
 //!
-//! Begin with `jpeg`, which filters a JPEG, and `convert`, which filters the metadata of decoded
-//! pixels. `exif`, `xmp`, `iptc` and `icc` hold the allow-lists, and `policy` decides what is text.
-//! `attachments` finds gain maps, videos and C2PA manifests. `budget` bounds time and memory.
+//! Begin with `fields`, the allow-list. `exif`, `xmp` and `iptc` read and write it. `jpeg` gives a JPEG
+//! a new header, and `convert` carries the fields from any format to another. `attachments` finds
+//! gain maps, videos and C2PA manifests.
 
 mod attachments;
-mod budget;
+mod blocks;
+mod bytes;
 mod camera_numbers;
 mod chunks;
 mod convert;
 mod exif;
+mod fields;
 mod geotag;
 mod icc;
+mod ifd;
 mod iptc;
 mod jpeg;
 mod memory;
@@ -24,16 +27,15 @@ mod rgb_space;
 mod xmp;
 
 pub(crate) use self::attachments::container_losses;
-pub(crate) use self::budget::{SMALL_PACKET_BYTES_MAX, xmp_child_bytes};
-pub use self::chunks::{AncillaryChunks, Chunk};
+pub use self::chunks::Chunk;
 #[cfg(test)]
-pub(crate) use self::chunks::{SIGNATURE, write};
+pub(crate) use self::chunks::SIGNATURE;
+pub use self::convert::AncillaryChunks;
 pub use self::jpeg::filter_jpeg;
-pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
+pub(crate) use self::memory::{png_metadata_bytes, reading_bytes};
 pub use self::policy::MetadataPolicy;
 pub use self::position::{has_free_text, has_position};
 pub use self::rgb_space::RgbSpace;
-pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 
 use crate::loss::Loss;
 

@@ -4,8 +4,8 @@
 //! This runs in a node's own process. So it reads only six tags itself, and gives the untrusted
 //! profile to no library.
 
+use super::bytes::be32;
 use super::icc::tag_data;
-use super::policy::be32;
 use crate::cancel::checkpoint;
 use crate::colour::{dot, light_to_srgb};
 use crate::decode::Image;

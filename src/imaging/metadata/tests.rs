@@ -8,10 +8,15 @@ use image::codecs::webp::WebPEncoder;
 use image::metadata::Orientation;
 use stegcluster_fixtures::images::reference_decoder;
 
-use super::MetadataPolicy::{Auto, Drop, Keep};
-use super::policy::{Filter, be32, contains_any};
+use super::MetadataPolicy::{Auto, Drop, Keep, NoLocation};
+use super::bytes::{be32, contains_any};
+use super::fields::Property::{self, Caption, Copyright, Creator, Credit, Date, Keywords, Title};
+use super::fields::{ColourSpace, Fields};
+use super::jpeg::RawMetadata;
 use super::*;
+use crate::decode::ImageFile;
 use crate::loss::Loss;
+use crate::tests::write_chunk;
 
 const C2PA: &[u8] = b"JP\0\x01\0\0\0\x01\0\0\0\x40jumb\0\0\0\x1ejumdc2pa\0\x11\0\x10";
 const VIDEO: &[u8] = b"\0\0\0\x14ftypmp42\0\0\0\0mp42";
@@ -92,10 +97,10 @@ fn camera() -> Vec<u8> {
     let preview = plain();
     let primary: [Field<'_>; 3] =
         [(0x0110, 2, b"Model 7\0"), (0x0112, 3, &[0, 6]), (0x8298, 2, b"Anna\0Editor\0")];
-    let comment = [b"ASCII\0\0\0", base64().as_bytes()].concat();
-    let below: [Field<'_>; 4] = [
+    let below: [Field<'_>; 5] = [
+        (0x9003, 2, b"2024:01:31 12:30:59\0"),
+        (0x9011, 2, b"-03:30\0"),
         (0x927c, 7, &preview),
-        (0x9286, 7, &comment),
         (0xa431, 2, b"Serial 1\0"),
         (0xa434, 2, b"Lens 50\0"),
     ];
@@ -109,6 +114,7 @@ fn packet(attributes: &str, elements: &str) -> String {
          xmlns:d='http://purl.org/dc/elements/1.1/' xmlns:xmp='http://ns.adobe.com/xap/1.0/' \
          xmlns:e='http://ns.adobe.com/exif/1.0/' xmlns:t='http://ns.adobe.com/tiff/1.0/' \
          xmlns:i='http://iptc.org/std/Iptc4xmpExt/2008-02-29/' xmlns:other='urn:other' \
+         xmlns:p='http://ns.adobe.com/photoshop/1.0/' \
          {attributes}>{elements}</r:Description></r:RDF></x:xmpmeta>"
     )
 }
@@ -130,6 +136,7 @@ fn photoshop(id: u16, value: &[u8]) -> Vec<u8> {
 fn profile(private: &[u8]) -> Vec<u8> {
     let mut out = vec![0; 128];
     out[16..20].copy_from_slice(b"RGB ");
+    out[36..40].copy_from_slice(b"acsp");
     out.extend(b"\0\0\0\x02rTRC\0\0\0\x9c\0\0\0\x10priv\0\0\0\xac");
     out.extend((private.len() as u32).to_be_bytes());
     out.extend(b"curv\0\0\0\0\0\0\0\x02\xff\xd8\xff\xff");
@@ -156,12 +163,12 @@ fn mpf(segments: &[u8], class: u32, second: &[u8]) -> Vec<u8> {
 
 fn png(chunks: &[(&[u8; 4], &[u8])]) -> Vec<u8> {
     let mut file = SIGNATURE.to_vec();
-    chunks.iter().for_each(|(kind, content)| write(**kind, &mut file, |out| out.extend(*content)));
+    chunks.iter().for_each(|(kind, content)| write_chunk(**kind, content, &mut file));
     file
 }
 
 fn contents(chunks: &AncillaryChunks) -> Vec<u8> {
-    chunks.chunks().flat_map(|chunk| chunk.content.to_vec()).collect()
+    chunks.chunks().into_iter().flat_map(|chunk| chunk.content).collect()
 }
 
 /// Returns a JPEG with each kind of metadata.
@@ -176,14 +183,32 @@ fn photo() -> Vec<u8> {
     mpf(&segments.concat(), 0x10001, &plain())
 }
 
+fn fields(jpeg: &[u8]) -> Fields {
+    RawMetadata::new(jpeg).fields()
+}
+
+/// Returns the values of the allow-listed texts, each joined with `|`.
+fn texts(fields: &Fields) -> [String; 7] {
+    [Creator, Copyright, Credit, Title, Caption, Keywords, Date]
+        .map(|it| fields.texts(it).join("|"))
+}
+
+/// Returns a property of the copy of a JPEG with these segments.
+fn copied(segments: &[u8], property: Property) -> String {
+    let (copy, losses) = filter_jpeg(&jpeg(segments), Auto);
+    assert_eq!(losses, []);
+    fields(&copy).texts(property).join("|")
+}
+
+const PHOTO_TEXTS: [&str; 7] =
+    ["", "Anna; Editor", "Agénce", "R&D", "", "", "2024-01-31T12:30:59-03:30"];
+
 #[test]
 fn camera_photo_keeps_its_credit_and_has_no_loss() {
     let (copy, losses) = filter_jpeg(&photo(), Auto);
     assert_eq!(losses, []);
-    for text in ["Model 7", "Lens 50", "Anna\0Editor", "R&amp;D", "nce", "A comment"] {
-        assert!(has(&copy, text), "{text}");
-    }
-    assert!(!contains_any(&copy[20..], &[b"JFIF", b"Serial", b"QmFz", b"MPF"]));
+    assert_eq!(texts(&fields(&copy)), PHOTO_TEXTS);
+    assert!(!contains_any(&copy[20..], &[b"JFIF", b"Serial", b"Model 7", b"A comment", b"MPF"]));
     let mut decoder = reference_decoder(&copy);
     assert_eq!(decoder.orientation().unwrap(), Orientation::Rotate90);
     assert_eq!(decoder.icc_profile().unwrap(), Some(profile(b"small")));
@@ -192,10 +217,120 @@ fn camera_photo_keeps_its_credit_and_has_no_loss() {
 }
 
 #[test]
+fn each_block_of_a_copy_has_the_fields_that_it_can_hold() {
+    let source = xmp(
+        "p:Credit='A &lt; B' p:DateCreated='2024-01-31T12:30:59.25+01:00' p:City='Paris'",
+        "<d:creator><r:Seq><r:li>Jörg</r:li><r:li>Ada</r:li></r:Seq></d:creator>\
+         <d:rights><r:Alt><r:li xml:lang='de'>Rechte</r:li>\
+         <r:li xml:lang='x-default'>© Ada</r:li></r:Alt></d:rights>\
+         <d:title>東京</d:title><d:description><r:Alt><r:li>One\nTwo</r:li></r:Alt></d:description>\
+         <d:subject><r:Bag><r:li>sea</r:li><r:li>sky</r:li></r:Bag></d:subject>",
+    );
+    let (copy, _) = filter_jpeg(&jpeg(&source), Keep);
+    assert!(!has(&copy, "Paris"));
+    let blocks = RawMetadata::new(&copy).blocks;
+    let read = |read: fn(&[u8], &mut Fields), block: &[u8]| {
+        let mut fields = Fields::default();
+        read(block, &mut fields);
+        assert_eq!(fields.losses, []);
+        texts(&fields)
+    };
+    assert_eq!(
+        read(super::xmp::read, &blocks.xmp[0]),
+        [
+            "Jörg|Ada",
+            "© Ada",
+            "A < B",
+            "東京",
+            "One\nTwo",
+            "sea|sky",
+            "2024-01-31T12:30:59.25+01:00"
+        ]
+    );
+    assert_eq!(
+        read(iptc::read, &blocks.iptc[0]),
+        ["Jörg|Ada", "© Ada", "A < B", "東京", "One\nTwo", "sea|sky", ""]
+    );
+    assert_eq!(
+        read(super::exif::read, &blocks.exif[0]),
+        ["Jörg; Ada", "© Ada", "", "", "One\nTwo", "", "2024-01-31T12:30:59+01:00"]
+    );
+}
+
+#[test]
+fn text_that_is_too_long_for_iptc_is_not_truncated() {
+    let credit = "Ada Lovelace for the Analytical Picture Agency";
+    let (copy, _) = filter_jpeg(&jpeg(&xmp(&format!("p:Credit='{credit}'"), "")), Auto);
+    assert!(has(&copy, credit) && !has(&copy, "8BIM"));
+}
+
+#[test]
+fn xmp_overrides_a_cameras_caption_but_not_its_date() {
+    let date: [Field<'_>; 1] = [(0x9003, 2, b"2024:01:31 12:30:59\0")];
+    let camera = exif(&tiff(&[(0x010e, 2, b"DIGITAL CAMERA\0")], Some((0x8769, &date))));
+    let edited = [camera, xmp("d:description='Harbour' p:DateCreated='2024-01-31'", "")].concat();
+    assert_eq!(copied(&edited, Caption), "Harbour");
+    assert_eq!(copied(&edited, Date), "2024-01-31T12:30:59");
+}
+
+#[test]
+fn blank_fields_of_a_camera_are_ignored() {
+    let date: [Field<'_>; 1] = [(0x9003, 2, b"0000:00:00 00:00:00\0")];
+    let blanks: [Field<'_>; 3] =
+        [(0x010e, 2, b"      \0"), (0x013b, 2, b"\0junk\0"), (0x8298, 2, b" \0 \0")];
+    let file = jpeg(&exif(&tiff(&blanks, Some((0x8769, &date)))));
+    assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![]));
+}
+
+#[test]
+fn iptc_is_read_as_utf8_or_as_latin1() {
+    for text in ["“Jörg”".as_bytes(), b"\x93J\xf6rg\x94"] {
+        assert_eq!(copied(&photoshop(0x0404, &dataset(80, text)), Creator), "“Jörg”");
+    }
+    assert_eq!(bytes::decode_text(b"\x80\x9f"), "€Ÿ");
+    assert_eq!(copied(&photoshop(0x0404, &dataset(55, b"20240131")), Date), "2024-01-31");
+}
+
+#[test]
+fn keywords_of_all_blocks_are_joined() {
+    let windows = Vec::from_iter("sky;sun\0".encode_utf16().flat_map(u16::to_le_bytes));
+    let segments = [
+        exif(&tiff(&[(0x9c9e, 1, &windows)], None)),
+        xmp("", "<d:subject><r:Bag><r:li>sea</r:li></r:Bag></d:subject>"),
+        photoshop(0x0404, &[dataset(25, b"sea"), dataset(25, b"sky")].concat()),
+    ];
+    assert_eq!(copied(&segments.concat(), Keywords), "sea|sky|sun");
+}
+
+#[test]
 fn drop_keeps_only_what_affects_rendering() {
     let rendering = [exif(&tiff(&[(0x0112, 3, &[0, 6])], None)), icc(&profile(b"small"))];
-    assert_eq!(filter_jpeg(&photo(), Drop), (jpeg(&rendering.concat()), vec![]));
+    assert_eq!(filter_jpeg(&photo(), Drop), filter_jpeg(&jpeg(&rendering.concat()), Keep));
     assert_eq!(filter_jpeg(&jpeg(&exif(&tiff(&[(0x0112, 3, &[0, 1])], None))), Drop).0, plain());
+}
+
+#[test]
+fn resolution_is_kept_and_follows_the_rotation() {
+    let tags: [Field<'_>; 3] = [
+        (0x0112, 3, &[0, 6]),
+        (0x011a, 5, &[0, 0, 0, 200, 0, 0, 0, 1]),
+        (0x011b, 5, &[0, 0, 0, 100, 0, 0, 0, 1]),
+    ];
+    let file = jpeg(&exif(&tiff(&tags, None)));
+    assert_eq!(fields(&filter_jpeg(&file, Drop).0).resolution, Some([200, 100]));
+    let (upright, _) = ImageFile::open(&file).unwrap().ancillary().filtered(Drop);
+    let converted = upright.add_to_jpeg(&plain());
+    assert_eq!(fields(&converted).resolution, Some([100, 200]));
+    assert_eq!(converted.len(), plain().len(), "JFIF has it, so it needs no Exif data");
+    assert_eq!(contents(&upright), [0, 0, 0x0f, 0x61, 0, 0, 0x1e, 0xc2, 1]);
+}
+
+#[test]
+fn adobe_rgb_of_a_camera_is_kept() {
+    let block = b"MM\0*\0\0\0\x08\0\x01\x87\x69\0\x04\0\0\0\x01\0\0\0\x1a\0\0\0\0\
+        \0\x01\xa0\x05\0\x04\0\0\0\x01\0\0\0\x2c\0\0\0\0\0\x01\0\x01\0\x02\0\0\0\x04R03\0\0\0\0\0";
+    let (copy, _) = filter_jpeg(&jpeg(&exif(block)), Drop);
+    assert_eq!(fields(&copy).colour_space, ColourSpace::AdobeRgb);
 }
 
 #[test]
@@ -250,37 +385,87 @@ fn adobe_segment_stays_without_extra_bytes() {
 }
 
 #[test]
-fn unusable_caption_is_reported() {
-    let deep = format!("<d:title>{}{}</d:title>", "<r:li>".repeat(4000), "</r:li>".repeat(4000));
-    let attributes: String = (0..2000).map(|index| format!("a{index}='' ")).collect();
-    for place in [
-        exif(&tiff(&[(0x010e, 2, base64().as_bytes())], None)),
-        xmp("", &format!("<d:description>{}</d:description>", base64())),
-        xmp("", "<d:rights>not closed"),
-        xmp("", &deep),
-        xmp(&attributes, "<d:title>Title</d:title>"),
-        photoshop(0x0404, &dataset(120, "word ".repeat(5000).as_bytes())),
+fn corrupt_block_is_reported_and_the_others_count() {
+    let truncated = tiff(&[(0x010e, 2, b"A long caption\0")], None);
+    let credit = photoshop(0x0404, &dataset(110, b"Agency"));
+    let source = xmp("p:Credit='Agency'", "");
+    for (corrupt, intact) in [
+        (exif(b"no TIFF"), &credit),
+        (exif(&truncated[..truncated.len() - 3]), &credit),
+        (xmp("", "<d:rights>not closed"), &credit),
+        (segment(0xe1, &[b"http://ns.adobe.com/xap/1.0/\0<a>\xff</a>"]), &credit),
+        (photoshop(0x0404, &dataset(120, b"A long caption")[..10]), &source),
+        (segment(0xed, &[b"Photoshop 3.0\08BIM\x04\x04\0\0\xff\xff\xff\xff"]), &source),
     ] {
-        assert_eq!(filter_jpeg(&jpeg(&place), Auto), (plain(), vec![Loss::Caption]));
-        assert_eq!(filter_jpeg(&jpeg(&place), Drop).1, []);
+        let file = jpeg(&[&corrupt[..], intact].concat());
+        assert_eq!(
+            filter_jpeg(&file, Auto),
+            (filter_jpeg(&jpeg(intact), Auto).0, vec![Loss::Caption])
+        );
+        assert_eq!(filter_jpeg(&file, Drop), (plain(), vec![]));
+    }
+}
+
+#[test]
+fn corrupt_exif_entry_does_not_cost_the_others() {
+    // A truncated maker note, and a GPS pointer without a value.
+    for corrupt in [(0x927c, 7, &[1; 100][..]), (0x8825, 4, &[])] {
+        let block = tiff(&[(0x013b, 2, b"Anna\0\0"), corrupt], None);
+        let block = block.strip_suffix(&[1]).unwrap_or(&block);
+        let (copy, losses) = filter_jpeg(&jpeg(&exif(block)), Auto);
+        assert!(has(&copy, "Anna") && losses == [Loss::Caption]);
+    }
+}
+
+#[test]
+fn longest_texts_fit_in_their_segments() {
+    let keywords = (0..5000).flat_map(|index| dataset(25, format!("{index}").as_bytes()));
+    for (block, losses) in [
+        (exif(&tiff(&[(0x010e, 2, &[b'a'; 59_900])], None)), vec![]),
+        (exif(&tiff(&[(0x010e, 2, &[b'&'; 11_900])], None)), vec![]),
+        (exif(&tiff(&[(0x010e, 2, &[b'&'; 20_000])], None)), vec![Loss::Caption]),
+        (exif(&tiff(&[(0x010e, 2, &[0xe9; 40_000])], None)), vec![Loss::Caption]),
+        (photoshop(0x0404, &Vec::from_iter(keywords)), vec![Loss::Caption]),
+    ] {
+        assert_eq!(filter_jpeg(&jpeg(&block), Auto).1, losses);
+    }
+}
+
+#[test]
+fn exif_that_would_exhaust_the_memory_is_not_parsed() {
+    // Each pointer leads to an IFD of its own, and all of those overlap.
+    let offsets = Vec::from_iter((0..2000_u32).map(|index| (30_000 + 2 * index).to_be_bytes()));
+    let pointers = |kind, skipped| {
+        let mut tags = Vec::from_iter(offsets.iter().map(|it| (0x8769, kind, &it[skipped..])));
+        tags.push((0x013b, 2, b"Ann\0"));
+        let mut block = tiff(&tags, None);
+        block.resize(60_000, 9);
+        block
+    };
+    let nulls = tiff(&[(0x010e, 2, &[0; 100_000]), (0x013b, 2, b"Ann\0")], None);
+    for block in [pointers(4, 0), pointers(3, 2), nulls] {
+        let mut fields = Fields::default();
+        super::exif::read(&block, &mut fields);
+        assert!(!fields.has_free_text() && fields.losses == [Loss::Caption]);
     }
 }
 
 #[test]
 fn credit_in_unusual_places_is_kept() {
-    let utf16: Vec<_> =
-        packet("d:source='Anna'", "").encode_utf16().map(u16::to_be_bytes).collect();
-    let extended = packet("d:source='Anna'", "");
-    let split = tiff(&[(0x013b, 2, b"Anna\0")], None);
     for place in [
-        segment(0xe1, &[b"http://ns.adobe.com/xap/1.0/\0", utf16.as_flattened()]),
-        segment(0xe1, &[b"http://ns.adobe.com/xmp/extension/\0", &[0; 40], extended.as_bytes()]),
-        [exif(&split[..28]), exif(&split[28..])].concat(),
+        xmp("t:Artist='Anna'", ""),
+        xmp(
+            "",
+            "</r:Description><r:Description xmlns:c='http://purl.org/dc/elements/1.1/' c:creator='Anna'>",
+        ),
+        [xmp("", ""), xmp("d:creator='Anna\0'", "")].concat(),
+        exif(&tiff(&[(0x02bc, 1, packet("d:creator='Anna'", "").as_bytes())], None)),
         exif(&tiff(&[(0x83bb, 7, &dataset(80, b"Anna"))], None)),
+        [photoshop(0x040c, b"odd"), photoshop(0x0404, &dataset(80, b"Anna"))].concat(),
     ] {
-        let file = jpeg(&place);
-        assert!(has(&filter_jpeg(&file, Auto).0, "Anna"));
-        assert!(has(&contents(&AncillaryChunks::from_jpeg(&file, false).filtered(Auto).0), "Anna"));
+        assert_eq!(copied(&place, Creator), "Anna");
+        let converted = AncillaryChunks::from_jpeg(&jpeg(&place), false);
+        assert!(has(&contents(&converted.filtered(Auto).0), "Anna"));
     }
 }
 
@@ -292,32 +477,29 @@ fn resolution_of_the_wrong_type_is_removed() {
 }
 
 #[test]
-fn real_text_is_accepted() {
-    for text in [
-        "A long caption, with 3 commas and a date: 2024-01-31. ".repeat(100),
-        "東京の夜景。".repeat(300),
-        "https://example.org/licences/by-sa/4.0/0123456789abcdef0123456789abcdef?a=1&b=2".into(),
-        "-".repeat(1000),
-    ] {
-        assert!(Filter::new(Auto).accepts(text.as_bytes()), "{text}");
+fn gps_position_is_kept_only_on_request() {
+    let gps = |latitude: &[u8]| exif(&tiff(&[], Some((0x8825, &[(2, 5, latitude)]))));
+    let keyword = photoshop(0x0404, &dataset(25, b"geo:lat=48,1N"));
+    for place in [gps(b"48,1N123"), xmp("e:GPSLatitude='48,1N'", ""), keyword] {
+        for (policy, losses) in
+            [(Auto, vec![Loss::Gps]), (Keep, vec![]), (NoLocation, vec![]), (Drop, vec![])]
+        {
+            let (copy, reported) = filter_jpeg(&jpeg(&place), policy);
+            assert_eq!((has(&copy, "48,1N"), reported), (policy == Keep, losses));
+            assert_eq!(has_position(&copy), policy == Keep);
+        }
     }
+    let caption = jpeg(&xmp("d:description='at geo:48.1,2.3'", ""));
+    assert_eq!(filter_jpeg(&caption, NoLocation), (plain(), vec![Loss::Caption]));
+    assert_eq!(filter_jpeg(&jpeg(&gps(&[0, 0, 0, 0, 0, 0, 0, 1])), Auto), (plain(), vec![]));
 }
 
 #[test]
-fn gps_position_is_kept_only_on_request() {
-    let gps = |latitude: &[u8]| exif(&tiff(&[], Some((0x8825, &[(2, 5, latitude)]))));
+fn places_are_never_kept() {
     let nested = "<i:LocationShown r:parseType='Resource'><e:GPSLatitude>48,1N</e:GPSLatitude>\
                   <i:City>Paris</i:City></i:LocationShown>";
-    for place in [gps(b"48,1N123"), xmp("e:GPSLatitude='48,1N'", ""), xmp("", nested)] {
-        for (policy, losses) in [(Auto, vec![Loss::Gps]), (Keep, vec![]), (Drop, vec![])] {
-            let (copy, reported) = filter_jpeg(&jpeg(&place), policy);
-            assert_eq!((has(&copy, "48,1N"), reported), (policy == Keep, losses));
-        }
-    }
-    for policy in [Auto, Keep] {
-        assert_eq!(has(&filter_jpeg(&jpeg(&xmp("", nested)), policy).0, "Paris"), policy == Keep);
-    }
-    assert_eq!(filter_jpeg(&jpeg(&gps(&[0, 0, 0, 0, 0, 0, 0, 1])), Auto), (plain(), vec![]));
+    let places = [xmp("p:City='Paris'", nested), photoshop(0x0404, &dataset(90, b"Paris"))];
+    assert_eq!(filter_jpeg(&jpeg(&places.concat()), Keep), (plain(), vec![]));
 }
 
 #[test]
@@ -331,15 +513,16 @@ fn a_position_is_found_in_the_xmp_and_behind_the_image() {
 }
 
 #[test]
-fn profile_loses_hidden_images() {
-    let filtered = |profile: &[u8]| icc::filter_profile(profile, &mut Filter::new(Auto));
+fn profile_ends_at_its_declared_size_and_a_corrupt_one_is_reported() {
     let ordinary = profile(b"small");
-    assert_eq!(filtered(&[ordinary.clone(), plain()].concat()), Some(ordinary.clone()));
-    for private in [plain(), pixels().repeat(20)] {
-        let rebuilt = filtered(&profile(&private)).unwrap();
-        assert_eq!((be32(&rebuilt, 0), &rebuilt[144..]), (Some(160), &ordinary[156..172]));
+    let padded = jpeg(&icc(&[ordinary.clone(), plain()].concat()));
+    assert_eq!(filter_jpeg(&padded, Auto), (jpeg(&icc(&ordinary)), vec![]));
+    for corrupt in [&plain(), &ordinary[..150]] {
+        let file = jpeg(&icc(corrupt));
+        assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![Loss::ColourProfile]));
+        let (converted, losses) = AncillaryChunks::from_jpeg(&file, false).filtered(Auto);
+        assert!(!converted.has_profile() && losses == [Loss::ColourProfile]);
     }
-    assert_eq!(filter_jpeg(&jpeg(&icc(&plain())), Auto), (plain(), vec![Loss::ColourProfile]));
 }
 
 #[test]
@@ -394,7 +577,7 @@ fn converted_jpeg_keeps_its_credit_in_every_format() {
         .unwrap();
     let (jpeg, webp) = (chunks.add_to_jpeg(&plain()), chunks.add_to_webp(&webp));
     for file in [&contents(&chunks), &jpeg, &webp] {
-        for text in ["Lens 50", "R&amp;D", "<photoshop:Credit>Agénce<", "A comment"] {
+        for text in ["Anna; Editor", "R&amp;D", "<photoshop:Credit>Agénce<", "2024:01:31 12:30"] {
             assert!(has(file, text), "{text}");
         }
         assert!(!contains_any(&file[20..], &[b"JFIF", b"Orientation", b"Raw profile"]));
@@ -409,18 +592,38 @@ fn converted_jpeg_keeps_its_credit_in_every_format() {
 }
 
 #[test]
-fn png_text_is_filtered() {
-    let raw = format!("Raw profile type exif\0\nexif\n1\n{}\n", hex(&camera(), ""));
-    let blob = format!("Comment\0{}", base64());
-    let texts: [&[u8]; 4] =
-        [b"Author\0J\xf6rg", b"Thumb\0private", raw.as_bytes(), blob.as_bytes()];
-    let source = AncillaryChunks::from_png(&png(&texts.map(|text| (b"tEXt", text))), false);
-    let (chunks, losses) = source.filtered(Auto);
-    let kept = contents(&chunks);
-    assert!(losses.is_empty() && has(&kept, "Jörg") && has(&kept, "Lens 50"));
-    assert!(!contains_any(&kept, &[b"private", b"QmFz", b"JFIF", b"ffd8"]));
-    assert!(has(&chunks.add_to_jpeg(&plain()), "<dc:creator><rdf:Seq><rdf:li>Jörg<"));
-    assert_eq!(source.filtered(Drop).0, AncillaryChunks::default());
+fn png_text_is_read_and_written_as_xmp() {
+    let raw =
+        |kind, block: &[u8]| format!("Raw profile type {kind}\0\n{kind}\n1\n{}\n", hex(block, ""));
+    let raw_exif = raw("exif", &[b"Exif\0\0", &camera()[..]].concat());
+    let raw_iptc = raw("iptc", &dataset(110, b"Agency"));
+    let file = png(&[
+        (b"tEXt", b"Author\0J\xf6rg"),
+        (b"tEXt", b"Thumb\0private"),
+        (b"iTXt", "Title\0\0\0de\0Titel\0Größe".as_bytes()),
+        (b"tEXt", raw_exif.as_bytes()),
+        (b"tEXt", raw_iptc.as_bytes()),
+    ]);
+    let source = AncillaryChunks::from_png(&file);
+    let (kept, losses) = source.filtered(Auto);
+    assert_eq!(losses, []);
+    assert!(!contains_any(&contents(&kept), &[b"private", b"JFIF", b"ffd8"]));
+    let chunks = kept.chunks();
+    let copy = png(&Vec::from_iter(chunks.iter().map(|it| (&it.kind, &it.content[..]))));
+    let expected = ["Jörg", "Anna; Editor", "Agency", "Größe", "", "", PHOTO_TEXTS[6]];
+    assert_eq!(texts(&chunks::read_fields(&copy)), expected);
+    assert_eq!(texts(&fields(&kept.add_to_jpeg(&plain()))), expected);
+    assert!(source.filtered(Drop).0.chunks().is_empty());
+}
+
+#[test]
+fn png_chunk_with_a_wrong_checksum_is_reported() {
+    for (kind, loss) in [(b"tEXt", Loss::Caption), (b"iCCP", Loss::ColourProfile)] {
+        let mut file = png(&[(kind, b"Author\0Ada")]);
+        *file.last_mut().unwrap() ^= 1;
+        let (kept, losses) = AncillaryChunks::from_png(&file).for_stego(Keep);
+        assert_eq!((contents(&kept), losses), (vec![], vec![loss]));
+    }
 }
 
 #[test]
@@ -430,8 +633,8 @@ fn zlib_bombs_are_not_inflated() {
     encoder.write_all(&vec![b' '; 17 << 20]).unwrap();
     let bomb = encoder.finish().unwrap();
     let file = png(&[(b"iCCP", &bomb), (b"zTXt", &bomb), (b"zTXt", &bomb)]);
-    let expected = (AncillaryChunks::default(), vec![Loss::ColourProfile, Loss::Caption]);
-    assert_eq!(AncillaryChunks::from_png(&file, false).filtered(Auto), expected);
+    let (kept, losses) = AncillaryChunks::from_png(&file).filtered(Auto);
+    assert_eq!((contents(&kept), losses), (vec![], vec![Loss::Caption, Loss::ColourProfile]));
 }
 
 /// Returns a packet with a title, and with many elements that are each expensive.
@@ -455,35 +658,23 @@ fn xmp_with_quadratic_cost_is_not_parsed() {
         ("", &many_attributes),
     ];
     let read = |packet: String| {
-        let mut filter = Filter::new(Auto);
-        let mut xmp = xmp::Xmp::default();
-        xmp.read(packet.as_bytes(), &mut filter);
-        (xmp.to_bytes(&mut filter).is_some(), filter.losses)
+        let mut fields = Fields::default();
+        super::xmp::read(packet.as_bytes(), &mut fields);
+        (fields.has_free_text(), fields.losses)
     };
     for (declarations, element) in cases {
         assert_eq!(read(costly_packet(declarations, element, 1)), (true, vec![]));
-        for bytes in [150_000, 2_000_000] {
+        for bytes in [300_000, 2_000_000] {
             let packet = costly_packet(declarations, element, bytes / element.len());
             assert_eq!(read(packet), (false, vec![Loss::Caption]), "{bytes}: {element:.20}");
         }
     }
     let ancestors = costly_packet("", "<r:li>xmp.did:0123456789abcdef</r:li>", 20_000);
     assert_eq!(read(ancestors), (true, vec![]));
-}
-
-#[test]
-fn packets_of_a_file_share_one_budget() {
-    let attributes: String = (0..990).map(|index| format!("a{index:03}='' ")).collect();
-    let small = costly_packet("", &format!("<e {attributes}/>"), 5);
-    let large = costly_packet("", "<e>padding</e>", 20_000);
-    for (packet, parsed) in [(small, 1), (large, budget::LARGE_PACKETS_MAX)] {
-        let mut filter = Filter::new(Auto);
-        let mut xmp = xmp::Xmp::default();
-        (0..parsed).for_each(|_| xmp.read(packet.as_bytes(), &mut filter));
-        assert_eq!(filter.losses, []);
-        xmp.read(packet.as_bytes(), &mut filter);
-        assert_eq!(filter.losses, [Loss::Caption]);
-    }
+    let deep =
+        format!("<d:rights>{}{}</d:rights>", "<r:li>".repeat(40_000), "</r:li>".repeat(40_000));
+    assert_eq!(read(costly_packet("", &deep, 1)), (true, vec![]));
+    assert_eq!(read(costly_packet("", "<e/>", 200_000)), (false, vec![Loss::Caption]));
 }
 
 #[test]
@@ -495,17 +686,17 @@ fn inflated_chunks_stay_within_the_estimate() {
         encoder.finish().unwrap()
     };
     for (padding, losses) in
-        [(200_000, vec![]), (2_000_000, vec![Loss::ColourProfile, Loss::Caption])]
+        [(200_000, vec![]), (2_000_000, vec![Loss::Caption, Loss::ColourProfile])]
     {
         let text = packet("d:title='Harbour'", &" ".repeat(padding));
         let file = png(&[
             (b"iCCP", &deflated(b"_\0\0", &profile(&vec![0; padding]))),
             (b"zTXt", &deflated(b"XML:com.adobe.xmp\0\0", text.as_bytes())),
         ]);
-        assert_eq!(AncillaryChunks::from_png(&file, false).filtered(Auto).1, losses);
-        assert!((2 * 200_000..16 << 20).contains(&filtering_bytes(&file, None)));
+        assert_eq!(AncillaryChunks::from_png(&file).filtered(Auto).1, losses);
+        assert!((2 * 200_000..16 << 20).contains(&reading_bytes(&file, None)));
     }
-    assert_eq!(filtering_bytes(&plain(), None), 0);
+    assert_eq!(reading_bytes(&plain(), None), 0);
 }
 
 #[test]
@@ -514,14 +705,14 @@ fn floods_of_deflate_blocks_are_not_inflated() {
     let (empty, last) = (b"\x02\x08\x20\x80\0", b"\x01\x01\0\xfe\xffA");
     for (count, losses) in [(10, vec![]), (300_000, vec![Loss::Caption])] {
         let title = [&b"Title\0\0\x78\x01"[..], &empty.repeat(count), &last[..]].concat();
-        let chunks = AncillaryChunks::from_png(&png(&[(b"zTXt", &title)]), false);
+        let chunks = AncillaryChunks::from_png(&png(&[(b"zTXt", &title)]));
         assert_eq!(chunks.filtered(Auto).1, losses);
     }
 }
 
 #[test]
 fn display_p3_in_a_cicp_chunk_can_be_converted_once() {
-    let chunks = |codes: [u8; 4]| AncillaryChunks::from_png(&png(&[(b"cICP", &codes)]), false);
+    let chunks = |codes: [u8; 4]| AncillaryChunks::from_png(&png(&[(b"cICP", &codes)]));
     let mut wide = chunks([12, 13, 0, 1]);
     assert!(wide.take_rgb_space().is_some());
     assert!(wide.take_rgb_space().is_none() && !wide.needs_png_for_colour());
@@ -539,7 +730,7 @@ fn colours_without_a_profile_need_a_png() {
         (b"cICP", &[9, 16, 0, 1], true),
     ];
     for (kind, content, expected) in cases {
-        let chunks = AncillaryChunks::from_png(&png(&[(kind, content)]), false);
+        let chunks = AncillaryChunks::from_png(&png(&[(kind, content)]));
         assert_eq!(chunks.needs_png_for_colour(), expected, "{content:?}");
     }
 }
@@ -559,6 +750,7 @@ fn truncated_and_mutated_files_cause_no_panic() {
         for input in [file[..at].to_vec(), mutated(0), mutated(0xff)] {
             assert!(filter_jpeg(&input, Keep).0.ends_with(b"\xff\xd9"));
             repair_after_embed(&file, input.clone());
+            has_position(&input);
             if at % 4 == 0 {
                 AncillaryChunks::from_jpeg(&input, false).filtered(Auto).0.add_to_jpeg(&input);
             }

@@ -130,7 +130,7 @@ impl Conversion {
     }
 
     /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks. Unless
-    /// the cover was a JPEG, it keeps texts and camera data only on request, like a stego PNG.
+    /// the cover was a JPEG, it keeps texts and the date only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
         let policy = if is_dropped { MetadataPolicy::Drop } else { policy };

@@ -225,7 +225,7 @@ fn lost_transparency_and_depth_are_reported() {
 }
 
 #[test]
-fn orientation_is_applied_and_camera_data_stays_only_on_request() {
+fn orientation_is_applied_and_the_author_stays_only_on_request() {
     let mut file = Vec::new();
     let mut info = ::png::Info::with_size(160, 96);
     // An EXIF block whose only entry is the orientation 6.

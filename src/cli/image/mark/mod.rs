@@ -60,8 +60,8 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
 ///
-/// Copies keep colour profile, orientation, credit, caption and camera settings. They lose all
-/// other metadata, such as unmarked previews, the GPS position and place names.
+/// Copies keep colour profile, orientation, credit, caption, keywords and date. They lose all
+/// other metadata, such as unmarked previews, the GPS position and camera settings.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal

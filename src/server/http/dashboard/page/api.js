@@ -14,7 +14,7 @@ export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
 /** The words for each remedy that a warning or an error may have. They name the controls of this page. */
 const REMEDIES = {
   keep_location: "set Metadata to All to keep it",
-  remove_location: "set Metadata to “No location” to remove it, and also the maker note and the thumbnail",
+  remove_location: "set Metadata to “No location” to remove it, and also the camera data and the thumbnail",
   remove_metadata: "set Metadata to None to remove them",
   fill_white: "set Background to “Fill with white”",
   fill_black: "set Background to “Fill with black”",

@@ -1,0 +1,179 @@
+//! Defines the allow-list: the fields that an output image can keep, whatever their source was.
+
+use std::collections::BTreeMap;
+
+use super::geotag::has_geotag;
+use super::policy::MetadataPolicy;
+use crate::loss::Loss;
+
+/// Maximum [`written_bytes`] of all texts together, so that each block fits in a JPEG segment.
+const TEXTS_BYTES_MAX: usize = 60_000;
+/// Covers the XML element around a text.
+const MARKUP_BYTES: usize = 32;
+/// Maximum number of a list's items that are examined. More would not fit anyway.
+const ITEMS_MAX: usize = TEXTS_BYTES_MAX / MARKUP_BYTES;
+
+/// An allow-listed field whose value is text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Property {
+    /// A list of names.
+    Creator,
+    Copyright,
+    Credit,
+    Title,
+    Caption,
+    /// A list.
+    Keywords,
+    /// When the image was made, in ISO 8601. It may be as short as a year.
+    Date,
+    /// A coordinate as XMP states it, such as `52,30.5N`.
+    Latitude,
+    Longitude,
+}
+
+/// The colour space that Exif data declares. An ICC profile overrides it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ColourSpace {
+    #[default]
+    Undeclared,
+    Srgb,
+    AdobeRgb,
+}
+
+/// The allow-listed fields of an image, apart from its colour profile and its orientation.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Fields {
+    texts: BTreeMap<Property, Vec<String>>,
+    /// Pixels per inch: horizontally, then vertically.
+    pub resolution: Option<[u32; 2]>,
+    pub colour_space: ColourSpace,
+    /// The Exif tags of the GPS position.
+    pub position: Vec<::exif::Field>,
+    /// What could not be read, or was removed.
+    pub losses: Vec<Loss>,
+}
+
+impl Fields {
+    /// Returns the values of a property. Only a list has more than one.
+    pub fn texts(&self, property: Property) -> &[String] {
+        self.texts.get(&property).map_or(&[], Vec::as_slice)
+    }
+
+    /// Gives a property its values, unless an earlier source did. Keywords are collected from all
+    /// sources. Ignores blank texts, which many cameras write.
+    pub fn add(&mut self, property: Property, texts: impl IntoIterator<Item = String>) {
+        let count_max = match property {
+            Property::Keywords => ITEMS_MAX,
+            _ if !self.texts(property).is_empty() => return,
+            Property::Creator => ITEMS_MAX,
+            _ => 1,
+        };
+        let mut total_bytes: usize =
+            self.texts.values().flatten().map(|text| written_bytes(text)).sum();
+        let texts = texts.into_iter().map(|text| without_controls(&text).trim().to_owned());
+        for text in texts.filter(|text| !text.is_empty()).take(count_max) {
+            if self.texts(property).contains(&text) {
+                continue;
+            }
+            if total_bytes + written_bytes(&text) > TEXTS_BYTES_MAX {
+                self.report(Loss::Caption);
+                continue;
+            }
+            total_bytes += written_bytes(&text);
+            self.texts.entry(property).or_default().push(text);
+        }
+    }
+
+    /// Like [`Self::add`], but overrides an earlier source.
+    pub fn replace(&mut self, property: Property, text: String) {
+        self.texts.remove(&property);
+        self.add(property, [text]);
+    }
+
+    /// Sets the resolution, unless it is zero or an earlier source gave one.
+    pub fn add_resolution(&mut self, pixels_per_unit: [f64; 2], units_per_inch: f64) {
+        let resolution = pixels_per_unit.map(|pixels| (pixels * units_per_inch).round() as u32);
+        if self.resolution.is_none() && !resolution.contains(&0) {
+            self.resolution = Some(resolution);
+        }
+    }
+
+    /// Records a loss once.
+    pub fn report(&mut self, loss: Loss) {
+        if !self.losses.contains(&loss) {
+            self.losses.push(loss);
+        }
+    }
+
+    /// Returns the fields that `policy` allows. Does not report a loss that the user asked for.
+    pub fn filtered(&self, policy: MetadataPolicy) -> Self {
+        let mut kept = self.clone();
+        if policy == MetadataPolicy::Auto && self.has_position() {
+            kept.report(Loss::Gps);
+        }
+        match policy {
+            MetadataPolicy::Keep => {}
+            MetadataPolicy::Auto | MetadataPolicy::NoLocation => kept.remove_position(),
+            MetadataPolicy::Drop => {
+                kept.texts.clear();
+                kept.position.clear();
+                kept.losses.retain(|loss| *loss != Loss::Caption);
+            }
+        }
+        kept
+    }
+
+    fn remove_position(&mut self) {
+        self.position.clear();
+        for (property, mut texts) in std::mem::take(&mut self.texts) {
+            texts.retain(|text| !is_position(property, text));
+            if texts.is_empty() && property.is_free_text() && property != Property::Keywords {
+                self.report(Loss::Caption);
+            }
+            self.add(property, texts);
+        }
+    }
+
+    /// Returns true if there is a GPS position, also within a text.
+    pub fn has_position(&self) -> bool {
+        let is_in_texts = self
+            .texts
+            .iter()
+            .any(|(property, texts)| texts.iter().any(|text| is_position(*property, text)));
+        is_in_texts || !self.position.is_empty()
+    }
+
+    /// Returns true if there is text that a person may have written.
+    pub fn has_free_text(&self) -> bool {
+        self.texts.keys().any(|property| property.is_free_text())
+    }
+
+    /// Returns the size of the texts.
+    pub fn bytes(&self) -> usize {
+        self.texts.values().flatten().map(String::len).sum()
+    }
+}
+
+impl Property {
+    fn is_free_text(self) -> bool {
+        !matches!(self, Self::Date | Self::Latitude | Self::Longitude)
+    }
+}
+
+fn is_position(property: Property, text: &str) -> bool {
+    matches!(property, Property::Latitude | Property::Longitude) || has_geotag(text.as_bytes())
+}
+
+/// Returns an upper bound of the size of `text` in XMP, where `&` becomes `&amp;`.
+fn written_bytes(text: &str) -> usize {
+    MARKUP_BYTES + text.len() + 4 * text.matches(['&', '<', '>', '\r']).count()
+}
+
+/// Replaces each character that XML 1.0 forbids with a space.
+pub(super) fn without_controls(text: &str) -> String {
+    let is_forbidden = |character| match character {
+        '\t' | '\n' | '\r' => false,
+        _ => matches!(character, ..' ' | '\u{fffe}' | '\u{ffff}'),
+    };
+    text.replace(is_forbidden, " ")
+}

@@ -43,13 +43,13 @@ fn add_webp_details(header: &mut Header, file: &[u8]) -> Result<(), ImageError> 
     }
     // It also allocates the claimed length of a metadata chunk, up to this limit.
     webp.set_memory_limit(file.len());
-    // Skip unreadable metadata: the samples do not depend on it.
-    let exif = webp.exif_metadata().ok().flatten();
+    let exif = header.readable(webp.exif_metadata());
     // Some writers keep the prefix that EXIF data has in a JPEG.
     let exif = exif.map(|exif| exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif).to_vec());
     header.orient_by_exif(exif.as_deref());
     let icc_profile = webp.icc_profile().ok().flatten();
-    header.metadata = Metadata { icc_profile, exif, xmp: webp.xmp_metadata().ok().flatten() };
+    let xmp = header.readable(webp.xmp_metadata());
+    header.metadata = Metadata { icc_profile, exif, xmp };
     header.is_lossy = webp.is_lossy();
     header.note(Loss::Frames, webp.num_frames() > 1);
     // An animation needs a canvas and a frame in addition.

@@ -46,9 +46,8 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
                 .ok_or_else(|| container.unsupported("unknown colour space"))?,
         ),
     };
-    // Skip unreadable metadata: the samples do not depend on it.
-    let exif = heif.exif(heif.primary_id).ok().flatten();
-    let xmp = heif.xmp(heif.primary_id).ok().flatten();
+    let exif = header.readable(heif.exif(heif.primary_id));
+    let xmp = header.readable(heif.xmp(heif.primary_id));
     header.metadata = Metadata { icc_profile, exif, xmp };
     Ok(header)
 }

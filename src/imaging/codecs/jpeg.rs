@@ -3,6 +3,8 @@
 //! That library fills in grey where the data is corrupt, so our own strict parser checks the file
 //! first.
 
+use std::borrow::Cow;
+
 use zune_jpeg::JpegDecoder;
 use zune_jpeg::errors::DecodeErrors;
 use zune_jpeg::zune_core::bytestream::ZCursor;
@@ -12,12 +14,13 @@ use zune_jpeg::zune_core::options::DecoderOptions;
 use super::{Header, Metadata};
 use crate::format::FileFormat;
 use crate::jpeg::Jpeg;
+use crate::jpeg::segments::{APP1, COMMENT, segments};
 use crate::limits::COVER_PIXELS_MAX;
 use crate::loss::Loss;
 use crate::raster::Shape;
 use crate::{ImageError, colour};
 
-type Decoder<'a> = JpegDecoder<ZCursor<&'a [u8]>>;
+type Decoder<'a> = JpegDecoder<ZCursor<Cow<'a, [u8]>>>;
 
 const FORMAT: FileFormat = FileFormat::Jpeg;
 
@@ -88,7 +91,8 @@ fn open(file: &[u8]) -> Result<(Decoder<'_>, ColorSpace), ImageError> {
     // Strict mode would reject harmless bytes between segments.
     let options = DecoderOptions::default().set_strict_mode(false);
     let options = options.set_max_width(usize::MAX).set_max_height(usize::MAX);
-    let mut decoder = JpegDecoder::new_with_options(ZCursor::new(file), options);
+    let mut decoder =
+        JpegDecoder::new_with_options(ZCursor::new(without_truncated_xmp(file)), options);
     if let Err(error) = decoder.decode_headers() {
         // Our parser tells a rare coding process from corruption. With a limit of 0 pixels, it
         // stops at the frame header.
@@ -111,4 +115,18 @@ fn open(file: &[u8]) -> Result<(Decoder<'_>, ColorSpace), ImageError> {
     };
     decoder.set_options(options.jpeg_set_out_colorspace(output));
     Ok((decoder, output))
+}
+
+/// Turns each segment of extended XMP that ends within its own header into a comment. The library
+/// would reject the whole file.
+fn without_truncated_xmp(file: &[u8]) -> Cow<'_, [u8]> {
+    const HEADER_BYTES: usize = 40;
+    let mut repaired = Cow::from(file);
+    for segment in segments(file).filter(|segment| segment.kind == APP1) {
+        let rest = segment.content(file).strip_prefix(b"http://ns.adobe.com/xmp/extension/\0");
+        if rest.is_some_and(|rest| rest.len() < HEADER_BYTES) {
+            repaired.to_mut()[segment.bytes.start + 1] = COMMENT;
+        }
+    }
+    repaired
 }

@@ -59,7 +59,8 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
         header.metadata.icc_profile =
             Some(stored.map_or_else(|| image.rendered_icc(), <[u8]>::to_vec));
     }
-    if let Ok(AuxBoxData::Data(exif)) = image.aux_boxes().first_exif() {
+    if let Some(AuxBoxData::Data(exif)) = header.readable(image.aux_boxes().first_exif().map(Some))
+    {
         let start = exif.tiff_header_offset() as usize;
         header.metadata.exif = exif.payload().get(start..).map(<[u8]>::to_vec);
     }

@@ -71,6 +71,12 @@ impl Header {
         self.losses.extend(applies.then_some(loss));
     }
 
+    /// Returns a block of metadata, and notes if it is unreadable. The samples do not depend on it.
+    pub fn readable<T, E>(&mut self, block: Result<Option<T>, E>) -> Option<T> {
+        self.note(Loss::Caption, block.is_err());
+        block.ok().flatten()
+    }
+
     /// Takes the orientation from EXIF data. Ignores a missing or invalid tag.
     pub fn orient_by_exif(&mut self, exif: Option<&[u8]>) {
         self.orientation =
@@ -121,8 +127,8 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     if icc_profile.take_if(is_too_large).is_some() {
         return Err(ImageError::unsupported(format, "its colour profile is too large"));
     }
-    exif.take_if(is_too_large);
-    xmp.take_if(is_too_large);
+    let removed = [exif, xmp].map(|block| block.take_if(is_too_large));
+    header.note(Loss::Caption, removed.iter().any(Option::is_some));
     Ok(header)
 }
 

@@ -757,3 +757,27 @@ fn truncated_and_mutated_files_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn corrupt_metadata_never_fails_the_image() {
+    let extended = [&[b'A'; 32][..], &[0, 0, 0, 4, 0, 0, 0, 0], b"<x/>"].concat();
+    let blocks: [(u8, &[u8], Vec<u8>); 5] = [
+        (0xe1, b"Exif\0\0", tiff(&[(0x013b, 2, b"Anna\0")], Some((0x8825, &[(2, 5, &[1; 8])])))),
+        (0xe1, b"http://ns.adobe.com/xap/1.0/\0", b"<x a='b'/>".to_vec()),
+        (0xe1, b"http://ns.adobe.com/xmp/extension/\0", extended),
+        (0xe2, b"ICC_PROFILE\0", [&[1, 1], &profile(b"")[..20]].concat()),
+        (0xed, b"Photoshop 3.0\0", photoshop(0x0404, &dataset(80, b"Anna"))[18..].to_vec()),
+    ];
+    let image = plain();
+    for (kind, identifier, block) in blocks {
+        for at in 0..block.len() {
+            let mutated = [&block[..at], &[0xff], &block[at + 1..]].concat();
+            for corrupt in [&block[..at], &mutated] {
+                let file =
+                    [&image[..2], &segment(kind, &[identifier, corrupt]), &image[2..]].concat();
+                ImageFile::open(&file).unwrap().decode().unwrap();
+                ImageFile::open(&filter_jpeg(&file, Keep).0).unwrap();
+            }
+        }
+    }
+}

@@ -56,7 +56,7 @@ fn filter(file: &[u8]) {
         return;
     }
     drop(source.conversion_losses());
-    let chunks = source.ancillary();
+    let chunks = source.metadata();
     for policy in [MetadataPolicy::Auto, MetadataPolicy::Drop, MetadataPolicy::Keep] {
         let (filtered, _) = chunks.filtered(policy);
         filtered.needs_png_for_colour();

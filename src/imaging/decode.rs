@@ -17,7 +17,7 @@ use super::codecs::{self, Header, Metadata};
 use super::format::{FileFormat, sniff};
 use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
-use super::metadata::{AncillaryChunks, container_losses, png_metadata_bytes, reading_bytes};
+use super::metadata::{ImageMetadata, container_losses, png_metadata_bytes, reading_bytes};
 use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
@@ -423,7 +423,7 @@ impl<'a> ImageFile<'a> {
         losses.chain(has_stray_data.then_some(Loss::StrayData)).unique().collect()
     }
 
-    /// Returns the peak memory of [`Self::ancillary`] and [`Self::decode_upright`] in bytes, for
+    /// Returns the peak memory of [`Self::metadata`] and [`Self::decode_upright`] in bytes, for
     /// this process and its child together. Includes the result, but not the caller's file.
     pub fn decoding_bytes(&self) -> u64 {
         /// Covers the tables and buffers whose size does not depend on the image.
@@ -455,15 +455,15 @@ impl<'a> ImageFile<'a> {
 
     /// Reads the file's colour information and its allow-listed metadata. They are adjusted for the
     /// upright image that [`Self::decode_upright`] returns.
-    pub fn ancillary(&mut self) -> AncillaryChunks {
+    pub fn metadata(&mut self) -> ImageMetadata {
         let is_grey = self.shape().colours == 1;
         let Metadata { icc_profile, exif, xmp } = &self.header.metadata;
         let mut metadata = match self.format {
-            FileFormat::Png => AncillaryChunks::from_png(self.file),
-            FileFormat::Jpeg => AncillaryChunks::from_jpeg(self.file, is_grey),
+            FileFormat::Png => ImageMetadata::from_png(self.file),
+            FileFormat::Jpeg => ImageMetadata::from_jpeg(self.file, is_grey),
             _ => {
                 let [profile, exif, xmp] = [icc_profile, exif, xmp].map(Option::as_deref);
-                AncillaryChunks::from_parts(self.file, profile, exif, xmp, is_grey)
+                ImageMetadata::from_parts(self.file, profile, exif, xmp, is_grey)
             }
         };
         if swaps_axes(self.orientation()) {

@@ -6,7 +6,7 @@ use image::codecs::jpeg::JpegEncoder;
 
 use super::ImageError;
 use super::decode::{Image, Shape};
-use super::metadata::AncillaryChunks;
+use super::metadata::ImageMetadata;
 
 /// The size of a larger image is estimated from about this many pixels.
 const SAMPLE_PIXELS: u64 = 1 << 20;
@@ -71,7 +71,7 @@ impl LossyEncoder {
     ///
     /// # Errors
     /// The image is too large for the format, or has an alpha channel that the format lacks.
-    pub fn encode(self, image: &Image, metadata: &AncillaryChunks) -> Result<Vec<u8>, ImageError> {
+    pub fn encode(self, image: &Image, metadata: &ImageMetadata) -> Result<Vec<u8>, ImageError> {
         let file = self.encode_samples(image)?;
         Ok(match self.format {
             LossyFormat::Jpeg => metadata.add_to_jpeg(&file),

@@ -6,7 +6,7 @@ use super::ImageError;
 use super::decode::{Image, ImageFile, Shape, to_8_bit};
 use super::lossy::{LossyEncoder, LossyFormat};
 use super::luma::{contrasting_background, flatten};
-use super::metadata::AncillaryChunks;
+use super::metadata::ImageMetadata;
 
 const ENCODER: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality: 88 };
 
@@ -41,7 +41,7 @@ impl Preview {
         }
         let shape = Shape { colours: 3, ..Shape::grey(rgb.width(), rgb.height()) };
         let small = Image { shape, raster: rgb.into_raw() };
-        let jpeg = ENCODER.encode(&small, &AncillaryChunks::default())?;
+        let jpeg = ENCODER.encode(&small, &ImageMetadata::default())?;
         Ok(Self { jpeg, source_size: [width, height] })
     }
 }

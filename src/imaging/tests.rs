@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use stegcluster_fixtures::images::noise;
 
 use super::decode::{Image, ImageFile, RowReader, Shape};
-use super::metadata::{AncillaryChunks, MetadataPolicy, SIGNATURE};
+use super::metadata::{ImageMetadata, MetadataPolicy, SIGNATURE};
 use super::png::{self, DeflatedTail};
 
 /// Returns photo-like noise, in which neighbouring samples differ only a little.
@@ -42,7 +42,7 @@ fn rgb(width: u32, height: u32) -> Shape {
 /// Decodes a file, rotates it upright, and writes it as a PNG.
 fn convert(file: &[u8], metadata: MetadataPolicy) -> Bytes {
     let mut source = ImageFile::open(file).unwrap();
-    let ancillary = source.ancillary();
+    let ancillary = source.metadata();
     let image = source.decode_upright().unwrap();
     png::encode_with(&image, Filter::Adaptive, ancillary.for_stego(metadata).0.chunks())
 }
@@ -227,7 +227,7 @@ fn jpeg_icc_profile_becomes_a_chunk_and_its_orientation_does_not() {
     assert_eq!(reader.orientation().unwrap(), Orientation::NoTransforms);
     // A CMYK profile does not fit RGB samples.
     profile[16..20].copy_from_slice(b"CMYK");
-    assert!(!AncillaryChunks::from_parts(&[], Some(&profile), None, None, false).has_profile());
+    assert!(!ImageMetadata::from_parts(&[], Some(&profile), None, None, false).has_profile());
 }
 
 #[test]

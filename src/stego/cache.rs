@@ -7,7 +7,7 @@ use bytes::Bytes;
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
 use stegcluster_imaging::decode::{Image, ImageFile};
 use stegcluster_imaging::loss::Loss;
-use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::png::{self, DeflatedTail, Filter};
 use stegcluster_imaging::{ImageError, jpeg_artifacts, pdq};
 use stegcluster_types::{Digest, PdqHash};
@@ -34,7 +34,7 @@ pub(crate) struct PixelCover {
     /// True if the compression of the cover's file has discarded detail.
     pub is_lossy: bool,
     sha256: Digest,
-    ancillary: AncillaryChunks,
+    metadata: ImageMetadata,
     can_become_grey: OnceLock<bool>,
     safe_size: OnceLock<SafeSize>,
     has_open_payload: OnceLock<bool>,
@@ -46,12 +46,12 @@ impl PixelCover {
     /// # Errors
     /// If the image cannot be decoded.
     pub fn open(mut source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
-        let ancillary = source.ancillary();
+        let metadata = source.metadata();
         let losses = source.conversion_losses();
         let is_lossy = source.is_lossy();
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
-        Ok(Self::new(image, pdq, losses, is_lossy, sha256, ancillary))
+        Ok(Self::new(image, pdq, losses, is_lossy, sha256, metadata))
     }
 
     fn new(
@@ -60,7 +60,7 @@ impl PixelCover {
         decoding_losses: Vec<Loss>,
         is_lossy: bool,
         sha256: Digest,
-        ancillary: AncillaryChunks,
+        metadata: ImageMetadata,
     ) -> Self {
         Self {
             image,
@@ -68,7 +68,7 @@ impl PixelCover {
             decoding_losses,
             is_lossy,
             sha256,
-            ancillary,
+            metadata,
             can_become_grey: OnceLock::new(),
             safe_size: OnceLock::new(),
             has_open_payload: OnceLock::new(),
@@ -78,7 +78,7 @@ impl PixelCover {
     /// Returns this cover with one channel, if it is a grey image that is stored as RGB. Changes to
     /// that channel add no colour. Returns `None` if the cover has a profile, which needs RGB.
     pub fn as_grey(&self, cache: &CoverCache) -> Option<Arc<Self>> {
-        let check = || !self.ancillary.has_profile() && pixels::is_grey_as_colour(&self.image);
+        let check = || !self.metadata.has_profile() && pixels::is_grey_as_colour(&self.image);
         if !self.can_become_grey.get_or_init(check) {
             return None;
         }
@@ -91,7 +91,7 @@ impl PixelCover {
                 self.decoding_losses.clone(),
                 self.is_lossy,
                 key,
-                self.ancillary.clone(),
+                self.metadata.clone(),
             )
         }))
     }
@@ -131,28 +131,23 @@ impl PixelCover {
     }
 
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
-    pub fn encode(&self, top: Vec<u8>, metadata: MetadataPolicy) -> Bytes {
+    pub fn encode(&self, top: Vec<u8>, policy: MetadataPolicy) -> Bytes {
         let image = self.extend(top);
-        png::encode_with(&image, Filter::Adaptive, self.ancillary.for_stego(metadata).0.chunks())
+        png::encode_with(&image, Filter::Adaptive, self.metadata.for_stego(policy).0.chunks())
     }
 
     /// Returns what a stego PNG lacks, compared with the cover's file.
-    pub fn losses(&self, metadata: MetadataPolicy) -> Vec<Loss> {
-        let (_, mut removed) = self.ancillary.for_stego(metadata);
+    pub fn losses(&self, policy: MetadataPolicy) -> Vec<Loss> {
+        let (_, mut removed) = self.metadata.for_stego(policy);
         removed.retain(|loss| !self.decoding_losses.contains(loss));
         [self.decoding_losses.clone(), removed].concat()
     }
 
     /// A faster [`Self::encode`], whose PNG structure may reveal that stegcluster wrote the file.
     /// Use it only for unencrypted payloads, whose magic number reveals that anyway.
-    pub fn encode_plain(
-        &self,
-        top: Vec<u8>,
-        metadata: MetadataPolicy,
-        cache: &CoverCache,
-    ) -> Bytes {
+    pub fn encode_plain(&self, top: Vec<u8>, policy: MetadataPolicy, cache: &CoverCache) -> Bytes {
         let shape = self.image.shape;
-        let chunks = self.ancillary.for_stego(metadata).0.chunks();
+        let chunks = self.metadata.for_stego(policy).0.chunks();
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.
         let changed = (top.len() / shape.row_bytes()) as u32;
@@ -183,6 +178,6 @@ impl PixelCover {
 
 impl Cacheable for PixelCover {
     fn bytes(&self) -> usize {
-        self.image.raster.capacity() + self.ancillary.bytes()
+        self.image.raster.capacity() + self.metadata.bytes()
     }
 }

@@ -55,7 +55,7 @@ fn centre(image: &Image, quadrant: u32) -> Vec<u8> {
 
 /// Returns the content of the ancillary PNG chunk of this kind.
 fn chunk(file: &[u8], kind: &[u8; 4]) -> Option<Vec<u8>> {
-    let ancillary = ImageFile::open(file).unwrap().ancillary();
+    let ancillary = ImageFile::open(file).unwrap().metadata();
     let found = ancillary.chunks().into_iter().find(|chunk| chunk.kind == *kind);
     found.map(|chunk| chunk.content)
 }
@@ -107,7 +107,7 @@ fn credit_is_kept_without_a_second_rotation() {
 #[test]
 fn tiff_keeps_iptc_credit_and_resolution() {
     let file = testdata!("credit.tif");
-    let (kept, losses) = ImageFile::open(file).unwrap().ancillary().filtered(MetadataPolicy::Auto);
+    let (kept, losses) = ImageFile::open(file).unwrap().metadata().filtered(MetadataPolicy::Auto);
     let contents = Vec::from_iter(kept.chunks().into_iter().flat_map(|it| it.content));
     assert!(memchr::memmem::find(&contents, b"Iris Iptc").is_some());
     assert_eq!(losses, [Loss::Gps]);

@@ -28,7 +28,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
 fn convert() -> Result<(), Box<dyn Error>> {
     let png = synthetic::dataset(0).ok_or("there is no such image")?;
     let mut source = ImageFile::open(&png)?;
-    let (metadata, _losses) = source.ancillary().filtered(MetadataPolicy::Auto);
+    let (metadata, _losses) = source.metadata().filtered(MetadataPolicy::Auto);
     let original = source.decode_upright()?;
 
     let encoder = LossyEncoder { format: LossyFormat::WebP, quality: 90 };

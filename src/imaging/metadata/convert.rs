@@ -18,13 +18,13 @@ use crate::riff::{lossy_frame_size, webp_chunks};
 
 /// The allow-listed metadata of a decoded image. It has no orientation, because the image is upright.
 #[derive(Debug, Clone, Default)]
-pub struct AncillaryChunks {
+pub struct ImageMetadata {
     /// What affects rendering, as PNG chunks: no other format can state all of it.
     colour: Vec<Chunk>,
     fields: Fields,
 }
 
-impl AncillaryChunks {
+impl ImageMetadata {
     pub(crate) fn from_png(file: &[u8]) -> Self {
         let mut metadata = Self { colour: colour_chunks(file), fields: read_fields(file) };
         if !metadata.has_profile() && stored_chunks(file).any(|chunk| chunk.kind == b"iCCP") {

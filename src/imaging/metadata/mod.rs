@@ -30,7 +30,7 @@ pub(crate) use self::attachments::container_losses;
 pub use self::chunks::Chunk;
 #[cfg(test)]
 pub(crate) use self::chunks::SIGNATURE;
-pub use self::convert::AncillaryChunks;
+pub use self::convert::ImageMetadata;
 pub use self::jpeg::filter_jpeg;
 pub(crate) use self::memory::{png_metadata_bytes, reading_bytes};
 pub use self::policy::MetadataPolicy;

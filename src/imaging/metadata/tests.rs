@@ -167,7 +167,7 @@ fn png(chunks: &[(&[u8; 4], &[u8])]) -> Vec<u8> {
     file
 }
 
-fn contents(chunks: &AncillaryChunks) -> Vec<u8> {
+fn contents(chunks: &ImageMetadata) -> Vec<u8> {
     chunks.chunks().into_iter().flat_map(|chunk| chunk.content).collect()
 }
 
@@ -318,7 +318,7 @@ fn resolution_is_kept_and_follows_the_rotation() {
     ];
     let file = jpeg(&exif(&tiff(&tags, None)));
     assert_eq!(fields(&filter_jpeg(&file, Drop).0).resolution, Some([200, 100]));
-    let (upright, _) = ImageFile::open(&file).unwrap().ancillary().filtered(Drop);
+    let (upright, _) = ImageFile::open(&file).unwrap().metadata().filtered(Drop);
     let converted = upright.add_to_jpeg(&plain());
     assert_eq!(fields(&converted).resolution, Some([100, 200]));
     assert_eq!(converted.len(), plain().len(), "JFIF has it, so it needs no Exif data");
@@ -464,7 +464,7 @@ fn credit_in_unusual_places_is_kept() {
         [photoshop(0x040c, b"odd"), photoshop(0x0404, &dataset(80, b"Anna"))].concat(),
     ] {
         assert_eq!(copied(&place, Creator), "Anna");
-        let converted = AncillaryChunks::from_jpeg(&jpeg(&place), false);
+        let converted = ImageMetadata::from_jpeg(&jpeg(&place), false);
         assert!(has(&contents(&converted.filtered(Auto).0), "Anna"));
     }
 }
@@ -520,7 +520,7 @@ fn profile_ends_at_its_declared_size_and_a_corrupt_one_is_reported() {
     for corrupt in [&plain(), &ordinary[..150]] {
         let file = jpeg(&icc(corrupt));
         assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![Loss::ColourProfile]));
-        let (converted, losses) = AncillaryChunks::from_jpeg(&file, false).filtered(Auto);
+        let (converted, losses) = ImageMetadata::from_jpeg(&file, false).filtered(Auto);
         assert!(!converted.has_profile() && losses == [Loss::ColourProfile]);
     }
 }
@@ -569,7 +569,7 @@ fn embedding_leaves_a_correct_index_and_no_manifest() {
 
 #[test]
 fn converted_jpeg_keeps_its_credit_in_every_format() {
-    let (chunks, losses) = AncillaryChunks::from_jpeg(&photo(), false).filtered(Auto);
+    let (chunks, losses) = ImageMetadata::from_jpeg(&photo(), false).filtered(Auto);
     assert_eq!(losses, []);
     let mut webp = Vec::new();
     WebPEncoder::new_lossless(&mut webp)
@@ -604,7 +604,7 @@ fn png_text_is_read_and_written_as_xmp() {
         (b"tEXt", raw_exif.as_bytes()),
         (b"tEXt", raw_iptc.as_bytes()),
     ]);
-    let source = AncillaryChunks::from_png(&file);
+    let source = ImageMetadata::from_png(&file);
     let (kept, losses) = source.filtered(Auto);
     assert_eq!(losses, []);
     assert!(!contains_any(&contents(&kept), &[b"private", b"JFIF", b"ffd8"]));
@@ -621,7 +621,7 @@ fn png_chunk_with_a_wrong_checksum_is_reported() {
     for (kind, loss) in [(b"tEXt", Loss::Caption), (b"iCCP", Loss::ColourProfile)] {
         let mut file = png(&[(kind, b"Author\0Ada")]);
         *file.last_mut().unwrap() ^= 1;
-        let (kept, losses) = AncillaryChunks::from_png(&file).for_stego(Keep);
+        let (kept, losses) = ImageMetadata::from_png(&file).for_stego(Keep);
         assert_eq!((contents(&kept), losses), (vec![], vec![loss]));
     }
 }
@@ -633,7 +633,7 @@ fn zlib_bombs_are_not_inflated() {
     encoder.write_all(&vec![b' '; 17 << 20]).unwrap();
     let bomb = encoder.finish().unwrap();
     let file = png(&[(b"iCCP", &bomb), (b"zTXt", &bomb), (b"zTXt", &bomb)]);
-    let (kept, losses) = AncillaryChunks::from_png(&file).filtered(Auto);
+    let (kept, losses) = ImageMetadata::from_png(&file).filtered(Auto);
     assert_eq!((contents(&kept), losses), (vec![], vec![Loss::Caption, Loss::ColourProfile]));
 }
 
@@ -693,7 +693,7 @@ fn inflated_chunks_stay_within_the_estimate() {
             (b"iCCP", &deflated(b"_\0\0", &profile(&vec![0; padding]))),
             (b"zTXt", &deflated(b"XML:com.adobe.xmp\0\0", text.as_bytes())),
         ]);
-        assert_eq!(AncillaryChunks::from_png(&file).filtered(Auto).1, losses);
+        assert_eq!(ImageMetadata::from_png(&file).filtered(Auto).1, losses);
         assert!((2 * 200_000..16 << 20).contains(&reading_bytes(&file, None)));
     }
     assert_eq!(reading_bytes(&plain(), None), 0);
@@ -705,14 +705,14 @@ fn floods_of_deflate_blocks_are_not_inflated() {
     let (empty, last) = (b"\x02\x08\x20\x80\0", b"\x01\x01\0\xfe\xffA");
     for (count, losses) in [(10, vec![]), (300_000, vec![Loss::Caption])] {
         let title = [&b"Title\0\0\x78\x01"[..], &empty.repeat(count), &last[..]].concat();
-        let chunks = AncillaryChunks::from_png(&png(&[(b"zTXt", &title)]));
+        let chunks = ImageMetadata::from_png(&png(&[(b"zTXt", &title)]));
         assert_eq!(chunks.filtered(Auto).1, losses);
     }
 }
 
 #[test]
 fn display_p3_in_a_cicp_chunk_can_be_converted_once() {
-    let chunks = |codes: [u8; 4]| AncillaryChunks::from_png(&png(&[(b"cICP", &codes)]));
+    let chunks = |codes: [u8; 4]| ImageMetadata::from_png(&png(&[(b"cICP", &codes)]));
     let mut wide = chunks([12, 13, 0, 1]);
     assert!(wide.take_rgb_space().is_some());
     assert!(wide.take_rgb_space().is_none() && !wide.needs_png_for_colour());
@@ -730,7 +730,7 @@ fn colours_without_a_profile_need_a_png() {
         (b"cICP", &[9, 16, 0, 1], true),
     ];
     for (kind, content, expected) in cases {
-        let chunks = AncillaryChunks::from_png(&png(&[(kind, content)]));
+        let chunks = ImageMetadata::from_png(&png(&[(kind, content)]));
         assert_eq!(chunks.needs_png_for_colour(), expected, "{content:?}");
     }
 }
@@ -752,7 +752,7 @@ fn truncated_and_mutated_files_cause_no_panic() {
             repair_after_embed(&file, input.clone());
             has_position(&input);
             if at % 4 == 0 {
-                AncillaryChunks::from_jpeg(&input, false).filtered(Auto).0.add_to_jpeg(&input);
+                ImageMetadata::from_jpeg(&input, false).filtered(Auto).0.add_to_jpeg(&input);
             }
         }
     }

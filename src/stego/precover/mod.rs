@@ -16,7 +16,7 @@ use stegcluster_imaging::jpeg::compress;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::LossyFormat;
 use stegcluster_imaging::luma::{contrasting_background, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};
 
 use crate::error::{Result, StegoError};
@@ -97,7 +97,7 @@ pub(crate) struct Conversion {
     was_jpeg: bool,
     /// What the JPEG lacks, compared with the file.
     losses: Vec<Loss>,
-    ancillary: AncillaryChunks,
+    metadata: ImageMetadata,
 }
 
 impl Conversion {
@@ -109,20 +109,20 @@ impl Conversion {
         check_sides(&source)?;
         let was_jpeg = is_jpeg(source.bytes());
         let is_lossy = source.is_lossy();
-        let ancillary = source.ancillary();
+        let metadata = source.metadata();
         let mut losses = source.conversion_losses();
         let image = source.decode_upright()?;
         losses.extend(contrasting_background(&image).map(|_| Loss::Transparency));
         // The 10 bits of a phone's HEIC are not worth a warning: its compression lost more.
         let loses_depth = image.shape.sample_bytes > 1 && !is_lossy;
         losses.extend(loses_depth.then_some(Loss::BitDepth));
-        losses.extend(ancillary.needs_png_for_colour().then_some(Loss::ColourSpace));
-        Ok((Self { was_jpeg, losses, ancillary }, image))
+        losses.extend(metadata.needs_png_for_colour().then_some(Loss::ColourSpace));
+        Ok((Self { was_jpeg, losses, metadata }, image))
     }
 
     /// Converts the cover's opaque 8-bit `image` to sRGB, if it has another colour space.
     pub fn convert_to_srgb(&mut self, image: &mut Image) {
-        if let Some(space) = self.ancillary.take_rgb_space() {
+        if let Some(space) = self.metadata.take_rgb_space() {
             space.convert_to_srgb(image);
             self.losses.retain(|loss| *loss != Loss::ColourSpace);
             self.losses.push(Loss::WideGamut);
@@ -134,7 +134,7 @@ impl Conversion {
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
         let policy = if is_dropped { MetadataPolicy::Drop } else { policy };
-        let (metadata, mut removed) = self.ancillary.filtered(policy);
+        let (metadata, mut removed) = self.metadata.filtered(policy);
         removed.retain(|loss| !self.losses.contains(loss));
         (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())
     }
@@ -161,7 +161,7 @@ pub(crate) fn keep_metadata(
 
 impl Cacheable for Precover {
     fn bytes(&self) -> usize {
-        self.jpeg.bytes() + self.conversion.ancillary.bytes()
+        self.jpeg.bytes() + self.conversion.metadata.bytes()
     }
 }
 

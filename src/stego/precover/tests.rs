@@ -66,7 +66,7 @@ fn losses(stego: &StegoImage) -> Vec<Loss> {
 fn webp() -> Vec<u8> {
     let encoder =
         stegcluster_imaging::lossy::LossyEncoder { format: LossyFormat::WebP, quality: 90 };
-    encoder.encode(&decode(default_cover()), &AncillaryChunks::default()).unwrap()
+    encoder.encode(&decode(default_cover()), &ImageMetadata::default()).unwrap()
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn colour_profile_is_kept() {
     let cover = Precover::open(ImageFile::open(TRANSPARENT_AVIF).unwrap()).unwrap();
     let plain = compress(&decode(default_cover()), 85).unwrap().file;
     let (file, _) = cover.conversion.add_metadata(&plain, MetadataPolicy::Auto);
-    assert!(ImageFile::open(&file).unwrap().ancillary().has_profile());
+    assert!(ImageFile::open(&file).unwrap().metadata().has_profile());
 }
 
 #[test]

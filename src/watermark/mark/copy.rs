@@ -18,7 +18,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, luma, white_level};
-use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{ImageError, png};
 use stegcluster_types::{
@@ -78,7 +78,7 @@ impl CopyOptions {
         if self.keeps_jpeg() && jpeg::coefficient_bytes(source.bytes()).is_some() {
             return "image/jpeg";
         }
-        let (metadata, _) = source.ancillary().filtered(self.metadata);
+        let (metadata, _) = source.metadata().filtered(self.metadata);
         match self.lossy_format(source, &metadata) {
             Some(LossyFormat::Jpeg) => "image/jpeg",
             Some(LossyFormat::WebP) => "image/webp",
@@ -90,7 +90,7 @@ impl CopyOptions {
     fn lossy_format(
         &self,
         source: &ImageFile<'_>,
-        metadata: &AncillaryChunks,
+        metadata: &ImageMetadata,
     ) -> Option<LossyFormat> {
         match self.format {
             CopyFormat::Jpeg => Some(LossyFormat::Jpeg),
@@ -144,7 +144,7 @@ struct Raster {
     image: Image,
     /// See [`white_level`].
     white: u16,
-    metadata: AncillaryChunks,
+    metadata: ImageMetadata,
     /// `None` for a PNG.
     encoder: Option<LossyEncoder>,
 }
@@ -463,7 +463,7 @@ fn open_raster(
     options: CopyOptions,
     warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Raster, WatermarkError> {
-    let (metadata, losses) = source.ancillary().filtered(options.metadata);
+    let (metadata, losses) = source.metadata().filtered(options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
     warnings.extend(losses.unique().map(WatermarkWarning::Loss));
     let format = options.lossy_format(&source, &metadata);
@@ -506,7 +506,7 @@ fn check_file(
 fn check_format(
     format: LossyFormat,
     shape: &Shape,
-    metadata: &AncillaryChunks,
+    metadata: &ImageMetadata,
 ) -> Result<(), ImageError> {
     let loses_profile = format == LossyFormat::WebP && shape.colours == 1 && metadata.has_profile();
     let cause = if shape.width.max(shape.height) > format.side_max() {

@@ -11,7 +11,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{luma, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::PdqHash;
 
@@ -50,7 +50,7 @@ impl<'a> RobustCover<'a> {
     /// If the image cannot be decoded, or is too long for a JPEG.
     pub fn open(mut cover: ImageFile<'a>) -> Result<Self> {
         if let Some(source) = original(cover.bytes())
-            && cover.ancillary().take_rgb_space().is_none()
+            && cover.metadata().take_rgb_space().is_none()
         {
             return Ok(Self::new(source, &cover.decode()?));
         }
@@ -61,7 +61,7 @@ impl<'a> RobustCover<'a> {
         let file = if is_lossy {
             jpeg::compress(&image, LOSSY_QUALITY).map_err(ImageError::from)?.file
         } else {
-            LOSSLESS_ENCODER.encode(&image, &AncillaryChunks::default())?
+            LOSSLESS_ENCODER.encode(&image, &ImageMetadata::default())?
         };
         Ok(Self::new(Source::Converted { file, conversion }, &image))
     }

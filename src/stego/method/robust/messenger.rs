@@ -6,7 +6,7 @@
 use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::luma;
-use stegcluster_imaging::metadata::AncillaryChunks;
+use stegcluster_imaging::metadata::ImageMetadata;
 
 use super::plane::{Plane, Size};
 use super::spectrum::FRAME_SIDE;
@@ -43,6 +43,6 @@ fn recompress(grey: &Image, side_max: usize, encoder: LossyEncoder) -> Result<Im
     let level = |value: &f32| (value + 0.5) as u8;
     let raster = Plane::resampled(&grey.raster, from, to).values.iter().map(level).collect();
     let scaled = Image { shape: Shape::grey(to.width as u32, to.height as u32), raster };
-    let file = encoder.encode(&scaled, &AncillaryChunks::default())?;
+    let file = encoder.encode(&scaled, &ImageMetadata::default())?;
     Ok(luma(&ImageFile::open(&file)?.decode()?, None))
 }

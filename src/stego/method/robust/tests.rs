@@ -5,7 +5,7 @@ use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, Orientation, apply_orientation};
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
-use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::{jpeg, png};
 
 use super::*;
@@ -54,7 +54,7 @@ fn scaled(image: &Image, width: usize, height: usize) -> Plane {
 fn send(image: &Image, width: usize, format: LossyFormat, quality: u8) -> Image {
     let height = width * image.shape.height as usize / image.shape.width as usize;
     let small = grey(&scaled(image, width, height));
-    decode(&LossyEncoder { format, quality }.encode(&small, &AncillaryChunks::default()).unwrap())
+    decode(&LossyEncoder { format, quality }.encode(&small, &ImageMetadata::default()).unwrap())
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_cover_in_adobe_rgb_becomes_srgb() {
         \0\x01\0\x01\0\x02\0\0\0\x04R03\0\0\0\0\0";
     let plain = jpeg::compress(&decode(default_cover()), 95).unwrap().file;
     let cover = [&plain[..2], EXIF, &plain[2..]].concat();
-    let space = |file| ImageFile::open(file).unwrap().ancillary().take_rgb_space();
+    let space = |file| ImageFile::open(file).unwrap().metadata().take_rgb_space();
     let mut expected = decode(&cover);
     space(&cover).unwrap().convert_to_srgb(&mut expected);
 

@@ -88,27 +88,28 @@ pub(super) fn cmyk_working_bytes(icc_profile: Option<&[u8]>) -> u64 {
 }
 
 /// Converts 8-bit CMYK to sRGB in place, with the perceptual intent and black point compensation.
-/// 255 means full ink. An alpha sample may follow the inks. Without a CMYK profile, each ink
+/// 255 means full ink. An alpha sample may follow the inks. Without a usable CMYK profile, each ink
 /// absorbs one primary.
 ///
 /// # Errors
-/// If the CMYK profile is invalid or unsupported.
+/// The profile's transform fails after it was built.
 pub(super) fn cmyk_to_srgb(
     raster: &mut Vec<u8>,
     alpha: bool,
     icc_profile: Option<&[u8]>,
 ) -> Result<(), CmsError> {
     const BATCH_PIXELS: usize = 4096;
-    let transform = match icc_profile.filter(|profile| profile.get(16..20) == Some(b"CMYK")) {
-        Some(profile) => Some(ColorProfile::new_from_slice(profile)?.create_transform_8bit(
+    let build = |profile| {
+        ColorProfile::new_from_slice(profile)?.create_transform_8bit(
             // moxcms uses the RGBA layout for any four channels.
             Layout::Rgba,
             &ColorProfile::new_srgb(),
             Layout::Rgb,
             TransformOptions::default(),
-        )?),
-        None => None,
+        )
     };
+    let cmyk_profile = icc_profile.filter(|profile| profile.get(16..20) == Some(b"CMYK"));
+    let transform = cmyk_profile.and_then(|profile| build(profile).ok());
     let mut black = [0; 3];
     if let Some(transform) = &transform {
         transform.transform(&[255; 4], &mut black)?;
@@ -296,8 +297,10 @@ mod tests {
     }
 
     #[test]
-    fn invalid_cmyk_profile_is_an_error() {
+    fn corrupt_cmyk_profile_is_ignored() {
         let profile = [&[0; 16][..], b"CMYK"].concat();
-        assert!(cmyk_to_srgb(&mut vec![0; 4], false, Some(&profile)).is_err());
+        let mut cyan = vec![255, 0, 0, 0];
+        cmyk_to_srgb(&mut cyan, false, Some(&profile)).unwrap();
+        assert_eq!(cyan, [0, 255, 255]);
     }
 }

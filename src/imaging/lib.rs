@@ -1,4 +1,4 @@
-//! Decodes, encodes and hashes images, and filters their metadata. The input and output are bytes
+//! Decodes, encodes and hashes images, and writes their metadata. The input and output are bytes
 //! in memory.
 //!
 //! Begin with [`decode::ImageFile`], which turns a file into samples. It recognises the file with

@@ -11,7 +11,7 @@ pub enum Loss {
     #[display("the file has several frames or pages, and only the first was used")]
     Frames,
     /// The CMYK inks, which became sRGB.
-    #[display("the CMYK colours were converted to sRGB")]
+    #[display("the CMYK colours were converted to sRGB, and may look different")]
     Cmyk,
     /// A colour space other than sRGB, such as Display P3.
     #[display(

@@ -124,10 +124,9 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     }?;
     let Metadata { icc_profile, exif, xmp } = &mut header.metadata;
     let is_too_large = |part: &mut Vec<u8>| part.len() > IMAGE_METADATA_BYTES_MAX;
-    if icc_profile.take_if(is_too_large).is_some() {
-        return Err(ImageError::unsupported(format, "its colour profile is too large"));
-    }
+    let removed_profile = icc_profile.take_if(is_too_large);
     let removed = [exif, xmp].map(|block| block.take_if(is_too_large));
+    header.note(Loss::ColourProfile, removed_profile.is_some());
     header.note(Loss::Caption, removed.iter().any(Option::is_some));
     Ok(header)
 }

@@ -18,6 +18,9 @@ pub(super) const PARSER_BYTES_MAX: usize = 4 << 20;
 const PARSER_BYTES_PER_ENTRY: usize = 256;
 const PARSER_BYTES_PER_VALUE_BYTE: usize = 48;
 
+/// The type of a text in UTF-8, since Exif 3.0. The library does not know it.
+const UTF8_TYPE: u16 = 129;
+
 /// What viewers assume, in pixels per inch.
 const DEFAULT_RESOLUTION: [u32; 2] = [72; 2];
 pub(super) const CENTIMETRES_PER_INCH: f64 = 2.54;
@@ -65,6 +68,7 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
             Some(Value::Ascii(strings)) => {
                 fields.add(property, strings.first().map(|text| decode_text(text)));
             }
+            Some(Value::Unknown(UTF8_TYPE, ..)) => fields.add(property, utf8_text(block, tag)),
             Some(_) => fields.report(Loss::Caption),
             None => {}
         }
@@ -152,6 +156,11 @@ fn value(exif: &Exif, tag: Tag) -> Option<&Value> {
 fn ascii(exif: &Exif, tag: Tag) -> Option<&[u8]> {
     let Value::Ascii(strings) = value(exif, tag)? else { return None };
     Some(strings.first()?)
+}
+
+fn utf8_text(block: &[u8], tag: Tag) -> Option<String> {
+    let entry = Tiff::new(block)?.find(FIRST_POINTER, tag.number())?;
+    entry.value.split(|byte| *byte == 0).next().map(decode_text)
 }
 
 fn read_date(exif: &Exif) -> Option<String> {

@@ -1,7 +1,8 @@
 //! Writes the metadata of an output image afresh, from an allow-list of its input's fields.
 //!
-//! No block of the input is copied or edited. So a watermarked copy has no unmarked preview, and no
-//! location that we do not know of. Only a stego JPEG may keep its header: see [`repair_after_embed`].
+//! Only the colour profile is copied, and no block is edited. So a watermarked copy has no unmarked
+//! preview, and no location that we do not know of.
+//! A stego JPEG may keep its header: see [`repair_after_embed`].
 //!
 //! Begin with `fields`, the allow-list. `exif`, `xmp` and `iptc` read and write it. `jpeg` gives a JPEG
 //! a new header, and `convert` carries the fields from any format to another. `attachments` finds

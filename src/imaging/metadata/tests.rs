@@ -65,7 +65,7 @@ fn tiff(fields: &[Field<'_>], below: Option<(u16, &[Field<'_>])>) -> Vec<u8> {
         let mut values: Vec<u8> = Vec::new();
         out.extend((fields.len() as u16).to_be_bytes());
         for (tag, kind, value) in fields {
-            let count = value.len() / [1, 1, 1, 2, 4, 8, 1, 1][usize::from(*kind)];
+            let count = value.len() / [1, 1, 1, 2, 4, 8].get(usize::from(*kind)).unwrap_or(&1);
             out.extend([tag.to_be_bytes(), kind.to_be_bytes()].concat());
             out.extend((count as u32).to_be_bytes());
             if value.len() <= 4 {
@@ -280,6 +280,12 @@ fn blank_fields_of_a_camera_are_ignored() {
         [(0x010e, 2, b"      \0"), (0x013b, 2, b"\0junk\0"), (0x8298, 2, b" \0 \0")];
     let file = jpeg(&exif(&tiff(&blanks, Some((0x8769, &date)))));
     assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![]));
+}
+
+#[test]
+fn utf8_of_exif_3_is_read() {
+    let artist: [Field<'_>; 1] = [(0x013b, 129, "Jörg\0".as_bytes())];
+    assert_eq!(copied(&exif(&tiff(&artist, None)), Creator), "Jörg");
 }
 
 #[test]

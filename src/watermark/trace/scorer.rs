@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use itertools::{Itertools as _, iproduct};
-use stegcluster_types::{Digest, Signal};
+use stegcluster_types::{Digest, ForgeryCheck, Signal};
 
 use crate::detect::detector::Demodulated;
 use crate::signal::fingerprint::{Band, Evidence};
@@ -317,6 +317,11 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 self.examined.push(Examined { original, mode, outline, result });
                 return Ok(result);
             }
+            // In a flat and coarsely compressed image, a blind filter leaves less noise than the original.
+            let is_absent = scores.copies.iter().all(|copy| copy.outcome == Outcome::Absent);
+            if mode == Mode::Informed && is_absent {
+                scores = self.measure_blind(proposal, &copies).unwrap_or(scores);
+            }
             self.check_for_thumbnails(&observation, &copies, geometry.scale, &mut scores);
             relatives.extend(self.parents(proposal, &copies[0])?);
             relatives.extend(children_of(proposal, informer, &scores, children));
@@ -430,6 +435,18 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 coverage::marked_share(&chips, &evidence.weights, &copy.thumbnail.structure());
         }
         scores
+    }
+
+    /// Scores `copies` without their original. Returns `None` unless that names somebody. The caller has
+    /// compared the suspect with the original, and still applies [`thumbnail_check`].
+    fn measure_blind(&mut self, proposal: &Proposal, copies: &[RecordedCopy]) -> Option<Scores> {
+        let mut seen = self.observe(proposal, None).filter(Observation::is_shown)?;
+        self.work += COMPARISON_WORK + copies.len();
+        let scores = self.measure(&mut seen, copies, proposal.precision);
+        if !scores.copies.iter().any(CopyScore::is_named) {
+            return None;
+        }
+        Some(Scores { forgery_check: ForgeryCheck::Thumbnail, ..scores })
     }
 
     /// Applies [`thumbnail_check`] to the named copies, if the original is known.

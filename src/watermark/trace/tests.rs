@@ -200,6 +200,39 @@ fn original_exposes_another_picture_in_the_colours() {
 }
 
 #[test]
+fn flat_page_around_a_colourful_copy_is_no_other_picture() {
+    // The page replaces the smooth margin of the original, which has the same colours as the middle.
+    const MARGIN: u32 = 128;
+    let photo = load(PHOTO).into_rgb8();
+    let wide = SIDE + 2 * MARGIN;
+    let mut original =
+        resize(&resize(&photo, 3, 3, FilterType::Nearest), wide, SIDE, FilterType::Triangle);
+    replace(&mut original, &photo, MARGIN.into(), 0);
+    for image::Rgb([red, green, blue]) in original.pixels_mut() {
+        [*red, *green, *blue] = [*red, 200 - *red / 3, *blue / 4];
+    }
+    let (mut ledger, original) = (Ledger::new(), png(original));
+    let [anna] = ledger.mark(&original, [ANNA]);
+    let middle = anna.crop_imm(MARGIN, 0, SIDE, SIDE).into_rgb8();
+    for colour in [[255; 3], [40, 60, 230]] {
+        let mut page = image::RgbImage::from_pixel(wide, SIDE, image::Rgb(colour));
+        replace(&mut page, &middle, MARGIN.into(), 0);
+        let findings = ledger.trace(&png(page), Some(&original));
+        assert_eq!(named(&findings), [ANNA], "{findings:?}");
+    }
+}
+
+#[test]
+fn name_that_the_subtraction_loses_is_found_blind() {
+    // Coarse compression of a flat image has this effect in part. Here the original cancels the watermark.
+    let copy = png(marked::<1>().1[0].clone());
+    let mut ledger = Ledger::new();
+    ledger.record(&copy, [ANNA, BOB]);
+    let findings = ledger.trace(&copy, Some(&copy));
+    assert!(named(&findings) == [ANNA] && findings.images[0].is_informed, "{findings:?}");
+}
+
+#[test]
 fn low_band_traces_a_thumbnail_only_if_the_record_has_it() {
     let mut ledger = Ledger::new();
     let [anna] = ledger.mark(PHOTO, [ANNA]).map(DynamicImage::into_luma8);

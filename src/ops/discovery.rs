@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::start_advice;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
-use stegcluster_platform::net::own_address;
+use stegcluster_platform::net::{dns, own_address};
 use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
@@ -483,6 +483,11 @@ impl Cluster {
         health::most_current(sources.map(|(_, status)| status))
     }
 
+    /// Returns the cluster's id, unless it has not formed or no node has sent a status.
+    pub fn uuid(&self) -> Option<ClusterUuid> {
+        self.best()?.cluster_uuid
+    }
+
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
     fn includes(&self, status: &ClusterStatus) -> bool {
         self.best().is_some_and(|best| match (best.cluster_uuid, status.cluster_uuid) {
@@ -526,6 +531,17 @@ impl Cluster {
             None => Provenance::Hearsay,
         };
         Some(server.told_by(provenance))
+    }
+
+    /// Returns the node of this user that `server` stands for. The result has the address at which that
+    /// node listens, because a name such as `localhost` may also lead to the socket of another user.
+    pub fn own_node_at(&self, server: &Server) -> Option<Server> {
+        let resolved = dns::cached(server.address()).iter().map(ToString::to_string).collect_vec();
+        let is_server =
+            |address: &String| address == server.address() || resolved.contains(address);
+        let mut own_nodes = self.local_nodes().iter().filter(|node| node.is_trusted);
+        let node = own_nodes.find(|node| is_server(&node.address) || is_server(&node.advertise))?;
+        self.server_at(&node.address).filter(Server::is_on_this_machine)
     }
 
     fn responders(&self) -> impl Iterator<Item = &Server> {

@@ -58,7 +58,7 @@ struct ProvedFinding<'a> {
     copies: Vec<&'a RecordView>,
 }
 
-/// Words `response`. `has_originals` is true if the user passed originals.
+/// Words `response`. `has_originals` is true if the trace had originals.
 pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
     let findings = proved_findings(response);
     let mut entries = Vec::new();
@@ -152,7 +152,7 @@ impl ProvedFinding<'_> {
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
         if is_blind && has_originals {
-            details.push("not compared with its original, which was not among those given".into());
+            details.push("not compared with its original".into());
         } else if is_blind && partial.is_some() {
             details.push("add the original to confirm this before you act on it".into());
         } else if is_informed && partial.is_some() {

@@ -62,6 +62,8 @@ mod processes;
 mod queries;
 mod readiness;
 mod releases;
+#[cfg(target_os = "linux")]
+mod remembered_originals;
 mod replication;
 mod revoke;
 #[cfg(target_os = "linux")]

@@ -15,13 +15,6 @@ use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one that was edited, rotated or \
     exported again. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change";
 
-/// Returns the warning for a file that may show more than was found, with originals that were left out.
-pub fn only_ranked() -> Warning {
-    let message = "only the originals that resemble the file were searched; if you suspect another one, \
-                   trace again with that original alone";
-    Warning::new("originals_ranked", message)
-}
-
 /// The code of the warning that somebody has subtracted a copy from an image that names another.
 pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 
@@ -98,20 +91,12 @@ impl TraceResponse {
         matches!(self.matched, MatchKind::Exact | MatchKind::Mark) && !self.records.is_empty()
     }
 
-    /// Removes from `originals` those that this response mentions, and returns them. The originals of
-    /// named copies come first.
-    pub fn take_mentioned<T>(
-        &self,
-        originals: &mut Vec<T>,
-        has_digest: impl Fn(&T, Digest) -> bool,
-    ) -> Vec<T> {
+    /// Returns the digests of the recorded files that this response mentions. Those of named copies come
+    /// first, and then those of leads.
+    pub fn mentioned_images(&self) -> impl Iterator<Item = Digest> {
         let leads = self.leads.iter().filter_map(|lead| lead.record.as_ref());
         let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
-        let mut mentioned = Vec::new();
-        for digest in recorded.chain(self.images.iter().map(|image| image.original_sha256)) {
-            mentioned.extend(originals.extract_if(.., |original| has_digest(original, digest)));
-        }
-        mentioned
+        recorded.chain(self.images.iter().map(|image| image.original_sha256))
     }
 }
 

@@ -168,9 +168,7 @@ impl Batch {
         jobs: Vec<Job<Input>>,
         work: impl Fn(&Path, Input, &mut Messages) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
-        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let threads =
-            client.servers().len() * cores.clamp(IMAGES_PER_SERVER_MIN, IMAGES_PER_SERVER_MAX);
+        let threads = jobs.len().min(client.servers().len() * images_at_once());
         let progress = self.has_summary.then(|| output::progress_bar(jobs.len()));
         let is_stopped = AtomicBool::new(false);
         let run_job = |Job { path, input }| {
@@ -230,16 +228,21 @@ impl Batch {
     }
 }
 
-/// Calls `work` for each job, on up to `threads` threads. `finish` gets the results in the order of the
+/// Returns how many images one machine works on at once.
+pub(super) fn images_at_once() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    cores.clamp(IMAGES_PER_SERVER_MIN, IMAGES_PER_SERVER_MAX)
+}
+
+/// Calls `work` for each job, on `threads` threads. `finish` gets the results in the order of the
 /// jobs, on the calling thread.
-fn for_each_in_order<Input: Send, Done: Send>(
-    jobs: Vec<Input>,
+pub(super) fn for_each_in_order<Input: Send, Done: Send>(
+    jobs: impl IntoIterator<Item = Input, IntoIter: Send>,
     threads: usize,
     work: impl Fn(Input) -> Done + Sync,
     mut finish: impl FnMut(Done),
 ) {
-    let threads = threads.min(jobs.len());
-    let queue = Mutex::new(jobs.into_iter().enumerate());
+    let queue = Mutex::new(jobs.into_iter().fuse().enumerate());
     let next_job = || queue.lock().next();
     let work = &work;
     std::thread::scope(|scope| {

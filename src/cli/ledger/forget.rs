@@ -3,10 +3,12 @@
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
+use stegcluster_api::ident::counted;
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 
 use crate::exit;
+use crate::image::original_list::OriginalList;
 use crate::shared::output;
 use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
@@ -15,6 +17,9 @@ use crate::shared::servers::{ServersArgs, connect, require_quorum};
 /// This cannot be undone. Titles that contain the name are erased too. The records stay, and the
 /// hash chain still verifies. Exits 0 only after every member has confirmed that its files no
 /// longer have the name. Earlier backups keep it. Run this on the host of a member.
+///
+/// It also drops the paths with that name from your list of originals, which `mark` keeps on this
+/// machine. The lists of other senders remain.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster records list --for anna
@@ -48,7 +53,21 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     let request = ForgetRequest { recipient: args.recipient };
     let response = client.with_attempt_timeout(timeout).forget(&request);
     let response = response.context("the erasure is not confirmed")?;
-    output::emit(args.json, &response, render)?;
+    output::reserve_stdout_for_json(args.json);
+    output::emit_json(args.json, &response)?;
+    if !args.json {
+        output::print(&render(&response));
+    }
+    let dropped =
+        OriginalList::of_this_user().map_or(Ok(0), |list| list.forget(&request.recipient));
+    match &dropped {
+        Ok(count) => output::print(&format!(
+            "dropped {} with the name from your list of originals on this machine; the lists \
+             of other senders remain\n",
+            counted(*count, "path")
+        )),
+        Err(error) => output::error(&format!("the list of originals may have the name: {error:#}")),
+    }
     for (node, reason) in &response.unconfirmed {
         output::error(&format!("{node} may still have the name: it {reason}"));
     }
@@ -69,7 +88,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
             response.similar.iter().join(", ")
         ));
     }
-    Ok(if response.complete { exit::OK } else { exit::FAILED })
+    Ok(if response.complete && dropped.is_ok() { exit::OK } else { exit::FAILED })
 }
 
 fn render(response: &ForgetResponse) -> String {

@@ -216,19 +216,21 @@ impl ServersArgs {
     pub fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
         Ok(connect(self.cluster()?.ledger_servers()?, timeout))
     }
+}
 
-    /// Returns a client for `mark` and `trace`. It prefers nodes with a quorum, and waits as long as a node
-    /// works on an image.
-    ///
-    /// # Errors
-    /// See [`Self::client`].
-    pub fn watermark_client(&self) -> anyhow::Result<Client> {
-        let cluster = self.cluster()?;
-        let servers = cluster.prefer_quorum(&cluster.ledger_servers()?);
-        Ok(connect(servers, IMAGE_RETRY_TIMEOUT)
-            .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
-            .on_exposed_upload(note_exposure))
-    }
+/// Returns the servers for `mark` and `trace`. It prefers nodes with a quorum.
+///
+/// # Errors
+/// No node is trusted.
+pub fn watermark_servers(cluster: &Cluster) -> anyhow::Result<Servers> {
+    Ok(cluster.prefer_quorum(&cluster.ledger_servers()?))
+}
+
+/// Returns a client of `servers` that waits as long as a node works on an image.
+pub fn watermark_client(servers: Servers) -> Client {
+    connect(servers, IMAGE_RETRY_TIMEOUT)
+        .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
+        .on_exposed_upload(note_exposure)
 }
 
 /// Returns a client of `servers` that Ctrl-C cancels. It is one [session](Client::session).

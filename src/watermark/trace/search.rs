@@ -76,7 +76,7 @@ pub struct Query<'a> {
     /// The image that may contain copies.
     pub suspect: &'a SuspectImage,
     /// The originals for informed detection. Other images are detected blindly. Each one takes
-    /// about as long as a blind search, so choose among many with [`rank`](crate::rank).
+    /// about as long as a blind search, so choose among many with a [`Ranking`](crate::Ranking).
     pub originals: &'a [&'a Original],
     /// The id of the copy whose file is identical to the suspect's, if the caller knows one. That
     /// copy is examined first.

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::ident::{RecordId, counted};
+use stegcluster_api::ident::{ClusterUuid, RecordId, counted};
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
@@ -33,11 +33,12 @@ use stegcluster_watermark::CopyOptions;
 use self::manifest::Manifest;
 use self::plan::{CopyPath, Delivery, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
+use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _, is_stdio, read};
 use crate::shared::output;
-use crate::shared::servers::ServersArgs;
+use crate::shared::servers::{ServersArgs, watermark_client, watermark_servers};
 
 const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an earlier run keep the old \
     metadata; --force makes all copies again";
@@ -46,7 +47,8 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 ///
 /// Each copy gets an invisible watermark, and a ledger record that names the recipient. If a copy
 /// leaks, `stegcluster trace` finds the record, even after scaling, cropping or a screenshot.
-/// Without a quorum, no copy is made.
+/// Without a quorum, no copy is made. Keep the images where they are: this machine remembers their
+/// paths, and `trace` uses them.
 ///
 /// A copy of one image is named like photo.press.jpg. With several images, each recipient gets a
 /// directory, in which the copies keep their names; only a single --for without --out puts them
@@ -141,6 +143,17 @@ enum CopyOutcome {
     },
 }
 
+impl CopyOutcome {
+    /// Returns the record of the copy, if it exists.
+    fn record(&self) -> Option<&Record> {
+        match self {
+            Self::Written(response) => Some(&response.record.record),
+            Self::Kept(view) => Some(&view.record),
+            Self::Blocked { .. } => None,
+        }
+    }
+}
+
 /// The file that has a copy's path.
 enum Occupant {
     /// A marked copy with this record.
@@ -155,10 +168,13 @@ enum Occupant {
 struct Marker<'a> {
     args: &'a MarkArgs,
     client: &'a Client,
+    cluster: Option<ClusterUuid>,
     delivery: &'a Delivery<'a>,
     /// Maps each directory with a manifest to that manifest.
     manifests: BTreeMap<PathBuf, Mutex<Manifest>>,
     counts: Mutex<CopyCounts>,
+    /// The files that have a copy, also from an earlier run.
+    originals: Mutex<Vec<ListedOriginal>>,
 }
 
 /// The copies of one run.
@@ -192,16 +208,37 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     };
     let jobs = plan::plan(batch.take_images(), &delivery)?;
     let manifests = open_manifests(args, &delivery, &jobs)?;
-    let client = args.servers.watermark_client()?;
-    let marker =
-        Marker { args, client: &client, delivery: &delivery, manifests, counts: Mutex::default() };
+    let cluster = args.servers.cluster()?;
+    let client = watermark_client(watermark_servers(&cluster)?);
+    let marker = Marker {
+        args,
+        client: &client,
+        cluster: cluster.uuid(),
+        delivery: &delivery,
+        manifests,
+        counts: Mutex::default(),
+        originals: Mutex::default(),
+    };
     let marked =
         batch.run(&client, jobs, |path, plan, messages| marker.mark(path, plan?, messages)).len();
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
+    remember(marker.originals.into_inner());
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
+}
+
+/// Tells later traces where the `originals` are. The copies are good even if that fails.
+fn remember(originals: Vec<ListedOriginal>) {
+    if !originals.is_empty()
+        && let Some(list) = OriginalList::of_this_user()
+        && let Err(error) = list.add(originals)
+    {
+        output::eprint(&format!(
+            "warning: a trace will not find the originals by itself: {error:#}"
+        ));
+    }
 }
 
 /// Chooses the layout, and checks that `--out` can take it.
@@ -268,6 +305,11 @@ impl Marker<'_> {
             outcomes.push(self.provide_copy(&source, &to.name, target)?);
             anyhow::Ok(())
         });
+        if !is_stdio(path)
+            && let Some(copy) = outcomes.iter().rev().find_map(CopyOutcome::record)
+        {
+            self.originals.lock().extend(ListedOriginal::new(path, self.cluster, copy));
+        }
         self.report(&source, &targets, &outcomes, messages)?;
         if let Some(manifest) = self.manifests.get(&root)
             && !outcomes.is_empty()

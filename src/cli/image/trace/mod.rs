@@ -1,32 +1,46 @@
-//! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`]. `originals` sends
-//! the requests, and `stegcluster_report` words the result.
+//! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`].
+//!
+//! `originals` traces with the files that the user has named, and `remembered` with those that `mark` has
+//! listed. `stegcluster_report` words the result.
 
 mod originals;
+mod remembered;
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Result;
+use itertools::Itertools as _;
+use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::trace::only_ranked;
+use stegcluster_api::trace::TraceResponse;
 use stegcluster_ops::advice;
+use stegcluster_ops::client::{Client, Server, Servers};
+use stegcluster_ops::discovery::Cluster;
 use stegcluster_platform::clock;
-use stegcluster_report::{Report, summary};
+use stegcluster_report::{Report, Summary, summary};
 
-use self::originals::Originals;
+use self::originals::{ONLY_RANKED, ORIGINALS_RANKED, Originals, Traced};
+use self::remembered::Remembered;
 use super::batch::{Batch, Job, Messages, Processed};
+use super::original_list::OriginalList;
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _};
 use crate::shared::output;
-use crate::shared::servers::ServersArgs;
+use crate::shared::servers::{ServersArgs, watermark_client, watermark_servers};
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///
 /// Locates marked images in the file, and scores all their copies. Names every recipient whose
 /// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
 ///
-/// Pass --original if you can. It traces much smaller, photographed or attacked leaks.
+/// With the original, it traces much smaller, photographed or attacked leaks. It finds the originals
+/// that you have marked on this machine, and sends them only to your own node, or over TLS. For any
+/// other, pass --original.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -45,7 +59,8 @@ pub struct TraceArgs {
     /// The file that was marked, even with new keywords, or a directory of such files; may be repeated
     ///
     /// Up to three files are all searched. A directory, or more files, are first ranked on this
-    /// machine, and only the likely ones are sent to a node.
+    /// machine, and only the likely ones are sent to a node [default: the files that you have marked
+    /// on this machine]
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
     /// Also search subdirectories, for images and for originals
@@ -68,55 +83,86 @@ pub struct TraceArgs {
     json: bool,
 }
 
+/// Where the originals come from.
+enum OriginalSource {
+    Named(Originals),
+    Remembered(Remembered),
+    /// This user has no list of originals, or no node may get them.
+    None,
+}
+
+/// The JSON for one image.
+#[derive(Serialize)]
+struct TraceOutput<'a> {
+    #[serde(flatten)]
+    response: &'a TraceResponse,
+    /// The paths of the originals that were used.
+    originals: Vec<Cow<'a, str>>,
+}
+
 /// Traces each image. A failure does not stop the rest.
 ///
 /// # Errors
 /// An original is unknown, or the report would overwrite a file.
-pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
+pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     let mut batch = Batch::new(&args.files, args.recursive, args.json)?;
     let images = batch.take_images();
     if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let client = args.servers.watermark_client()?;
+    let cluster = args.servers.cluster()?;
+    let servers = watermark_servers(&cluster)?;
+    let client = watermark_client(servers.clone());
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
-    let inputs = images.iter().map(|image| image.path.as_path()).chain(originals.paths());
+    let source = if args.originals.is_empty() {
+        OriginalSource::of_this_machine(&cluster, &servers, consistency)
+    } else {
+        OriginalSource::Named(Originals::find(
+            &client,
+            &args.originals,
+            args.recursive,
+            consistency,
+        )?)
+    };
+    let named = source.named();
+    let inputs = images.iter().map(|image| image.path.as_path());
+    let inputs = inputs.chain(named.into_iter().flat_map(Originals::paths));
     let open = |path| open_report(path, inputs, args.force);
     let report = args.report.as_deref().map(open).transpose()?;
     let has_left_out_originals = AtomicBool::new(false);
     let trace = |path: &Path, (), messages: &mut Messages| {
-        let session = client.session();
         let file = files::read_image(path, FILES_BYTES_MAX)?;
-        for unused in originals.too_large(file.len() as u64) {
+        for unused in named.iter().flat_map(|named| named.too_large(file.len() as u64)) {
             messages
                 .warn(unused, "not used, because it does not fit into a request with the image");
         }
-        let response = originals
-            .trace(&file, |originals| Ok(session.trace(&file, originals, consistency)?.value))?;
-        let summary = summary(&response, !args.originals.is_empty());
+        let traced = source.trace(&file, &client.session(), consistency)?;
+        let response = &traced.response;
+        let summary = summary(response, named.is_some() || !traced.used.is_empty());
         messages.print(if args.json {
-            output::json_line(Some(path), None, &response)?
+            json(path, &traced)?
         } else {
-            let mut lines = summary.lines();
-            lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
-            format!("{}: {}\n", path.escaped(), lines.join("\n  "))
+            text(path, &traced, &summary)
         });
         for warning in &response.warnings {
             // A batch says this only once.
-            if *warning == only_ranked() {
+            if warning.code == ORIGINALS_RANKED {
                 has_left_out_originals.store(true, Ordering::Relaxed);
             } else {
                 messages.warn(path, &advice::warning_text(warning));
             }
         }
         if let Some(target) = &report {
-            let located = originals.read_located(&response)?;
+            // A report may be passed on, so it shows an unmarked image only on request.
+            let located = match named {
+                Some(named) => named.read_located(response)?,
+                None => BTreeMap::new(),
+            };
             let page = Report {
                 name: &files::base_name(path),
                 file: &file,
                 originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
-                response: &response,
+                response,
                 summary: &summary,
                 is_stale: args.stale,
                 time_ms: clock::unix_ms(),
@@ -132,10 +178,77 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
     if has_left_out_originals.into_inner() {
-        output::error(&format!("--original: {}", only_ranked().message));
+        output::error(&format!("--original: {ONLY_RANKED}"));
     }
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
     Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
+}
+
+impl OriginalSource {
+    /// Returns the originals that `mark` has listed, and that one of `servers` may get. The user has not
+    /// asked to send them, so no network may see them, and a foreign cluster gets only its own.
+    fn of_this_machine(cluster: &Cluster, servers: &Servers, consistency: Consistency) -> Self {
+        let mut listed = match OriginalList::of_this_user().map(|list| list.read()) {
+            Some(Ok(listed)) => listed,
+            Some(Err(error)) => {
+                output::eprint(&format!("warning: tracing without originals: {error:#}"));
+                return Self::None;
+            }
+            None => return Self::None,
+        };
+        // The own node may have restored the backup of any cluster in the list.
+        if !servers.iter().any(|server| cluster.own_node_at(server).is_some()) {
+            let uuid = cluster.uuid();
+            listed.retain(|original| uuid.is_some() && original.cluster == uuid);
+        }
+        let private = |server: &Server| {
+            if server.has_tls() { Some(server.clone()) } else { cluster.own_node_at(server) }
+        };
+        match servers.with_list(servers.iter().filter_map(private)) {
+            Some(private) => {
+                Self::Remembered(Remembered::new(listed, watermark_client(private), consistency))
+            }
+            None => Self::None,
+        }
+    }
+
+    fn named(&self) -> Option<&Originals> {
+        match self {
+            Self::Named(originals) => Some(originals),
+            Self::Remembered(_) | Self::None => None,
+        }
+    }
+
+    fn trace(
+        &self,
+        image: &[u8],
+        session: &Client,
+        consistency: Consistency,
+    ) -> Result<Traced<'_>> {
+        let send = |originals: &[Vec<u8>]| Ok(session.trace(image, originals, consistency)?.value);
+        match self {
+            Self::Named(originals) => originals.trace(image, send),
+            Self::None => Ok(Traced::blind(send(&[])?)),
+            Self::Remembered(remembered) => remembered.refine(image, &send(&[])?),
+        }
+    }
+}
+
+/// Returns the result for the image at `path`, as a line of JSON.
+fn json(path: &Path, Traced { response, used }: &Traced) -> Result<String> {
+    let originals = used.iter().map(|original| original.path.to_string_lossy()).collect();
+    output::json_line(Some(path), None, &TraceOutput { response, originals })
+}
+
+/// Returns the result for the image at `path`, as lines for a person.
+fn text(path: &Path, traced: &Traced, summary: &Summary) -> String {
+    let mut lines = summary.lines();
+    if !traced.used.is_empty() {
+        let paths = traced.used.iter().map(|original| original.path.escaped()).join(", ");
+        lines.push(format!("original: {paths}"));
+    }
+    lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
+    format!("{}: {}\n", path.escaped(), lines.join("\n  "))
 }
 
 /// Opens the report's file. Fails if it would overwrite an input, or without `force` any file.
@@ -143,7 +256,7 @@ fn open_report<'a>(
     report: &Path,
     mut inputs: impl Iterator<Item = &'a Path>,
     force: bool,
-) -> anyhow::Result<Destination> {
+) -> Result<Destination> {
     let is_input = report
         .canonicalize()
         .is_ok_and(|report| inputs.any(|input| input.canonicalize().is_ok_and(|it| it == report)));

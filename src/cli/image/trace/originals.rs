@@ -1,5 +1,5 @@
-//! Finds the originals that the ledger knows, and traces an image with those that it may show. Begin with
-//! [`Originals`].
+//! Checks originals against the ledger, and traces an image with those that it may show. Begin with
+//! [`Originals`], which are those that the user has named.
 //!
 //! A node searches every original of a request. So many originals are ranked here first, which also saves
 //! their upload for each image.
@@ -16,17 +16,25 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{
     FILES_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX, TRACE_ORIGINALS_UNRANKED_MAX,
 };
-use stegcluster_api::trace::{ORIGINAL_ADVICE, TraceResponse, only_ranked};
+use stegcluster_api::trace::{ORIGINAL_ADVICE, TraceResponse};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_ops::client::Client;
 use stegcluster_types::{Digest, Warning};
-use stegcluster_watermark::{CoarseFeatures, SuspectImage};
+use stegcluster_watermark::{CoarseFeatures, Ranking, SuspectImage};
 
+use crate::image::batch::{for_each_in_order, images_at_once};
 use crate::shared::files::{self, EscapedPath as _, TooLarge};
 use crate::shared::output;
 
 const LOOKING_UP: &str = "looking up the originals";
+/// The codes of the warnings that only the likely originals were searched, and that some of those were not.
+pub const ORIGINALS_RANKED: &str = "originals_ranked";
+pub const ORIGINALS_SKIPPED: &str = "originals_skipped";
+pub const ONLY_RANKED: &str = "only the originals that resemble the file were searched; if you suspect \
+    another one, trace again with that original alone";
+/// While nobody is named, this many originals are searched even if the image hardly resembles them.
+const GUESSES: usize = 3;
 
 /// The files from which copies were marked. Their content is read again when it is needed, because a
 /// directory of originals may not fit into memory.
@@ -36,8 +44,10 @@ pub struct Originals {
     has_directory: bool,
 }
 
-struct Original {
-    path: PathBuf,
+/// A file from whose pixels copies were marked.
+pub struct Original {
+    pub path: PathBuf,
+    pub pixel_digest: Digest,
     /// The SHA-256 that this image had whenever it was marked. A change of its metadata gives it another.
     marked_as: BTreeSet<Digest>,
     bytes: u64,
@@ -45,8 +55,22 @@ struct Original {
     features: OnceLock<Result<CoarseFeatures>>,
 }
 
+/// The result for one image.
+pub struct Traced<'a> {
+    pub response: TraceResponse,
+    /// The originals that the node has compared with the image.
+    pub used: Vec<&'a Original>,
+}
+
+impl Traced<'_> {
+    /// Returns the result of a request without originals.
+    pub fn blind(response: TraceResponse) -> Self {
+        Self { response, used: Vec::new() }
+    }
+}
+
 /// What the ledger knows about a file.
-enum FileRole {
+pub enum FileRole {
     /// Copies were marked from it. It may be a copy itself.
     Original(Box<Original>),
     MarkedCopy,
@@ -77,7 +101,8 @@ impl Originals {
                     match look_up(&file, client, consistency) {
                         Ok(FileRole::Original(original)) => known.push(*original),
                         Ok(FileRole::MarkedCopy | FileRole::Unknown) => skipped += 1,
-                        Err(error) if cannot_be_marked(&error) => skipped += 1,
+                        // Nobody expects a sidecar or a video to be an original.
+                        Err(error) if cannot_be_marked(&error) => {}
                         Err(error) => return Err(error),
                     }
                 }
@@ -102,7 +127,7 @@ impl Originals {
             }
         }
         ensure!(
-            args.is_empty() || !known.is_empty(),
+            !known.is_empty(),
             "--original: no copy was marked from any file there{}; {ORIGINAL_ADVICE}",
             if recursive { "" } else { " (--recursive includes subdirectories)" }
         );
@@ -154,7 +179,7 @@ impl Originals {
         &self,
         image: &[u8],
         mut send: impl FnMut(&[Vec<u8>]) -> Result<TraceResponse>,
-    ) -> Result<TraceResponse> {
+    ) -> Result<Traced<'_>> {
         let image_bytes = image.len() as u64;
         let mut usable = self.files.iter().filter(|it| it.fits(image_bytes)).collect_vec();
         if !self.are_ranked() {
@@ -162,79 +187,99 @@ impl Originals {
         }
         let usable_count = usable.len();
         let blind = send(&[])?;
-        let mut likely =
-            blind.take_mentioned(&mut usable, |it, digest| it.marked_as.contains(&digest));
+        let mut likely = Vec::new();
+        for digest in blind.mentioned_images() {
+            likely.extend(usable.extract_if(.., |original| original.has_digest(digest)));
+        }
         let was_decoded = blind.size.is_some();
         if was_decoded && (likely.is_empty() || !blind.explained) {
-            likely.extend(rank(image, usable)?);
+            let ranking = ranking_for(image)?;
+            let originals = output::with_progress("ranking the originals", usable.into_iter());
+            let scores = score_all(originals, |it| Ok((it, ranking.score(it.features()?))))?;
+            likely.extend(Ranking::likeliest(scores, guesses(&blind)));
         }
         let has_left_out = likely.len() < usable_count;
-        let mut response = if likely.is_empty() {
-            blind.with_findings(true)
+        let mut traced = if likely.is_empty() {
+            Traced::blind(blind.with_findings(true))
         } else {
             trace_in_batches(likely, Some(&blind), image_bytes, send)?
         };
-        if has_left_out && !response.explained && !response.warnings.contains(&only_ranked()) {
-            response.warnings.push(only_ranked());
+        if has_left_out && !traced.response.explained {
+            traced.response.warnings.push(Warning::new(ORIGINALS_RANKED, ONLY_RANKED));
         }
-        Ok(response)
+        Ok(traced)
     }
 }
 
-/// Returns those of the `originals` that `image` may show, the likeliest first.
-fn rank<'a>(image: &[u8], originals: Vec<&'a Original>) -> Result<Vec<&'a Original>> {
-    let mut analysed = Vec::new();
-    for original in output::with_progress("analysing the originals", originals.into_iter()) {
-        analysed.push((original, original.features()?));
-    }
-    let suspect = SuspectImage::without_colours(ImageFile::open(image)?)?;
-    let analysed = output::with_progress("ranking the originals", analysed.into_iter());
-    Ok(stegcluster_watermark::rank(&suspect, analysed))
+/// Decodes and analyses `image`.
+///
+/// # Errors
+/// It cannot be decoded.
+pub fn ranking_for(image: &[u8]) -> Result<Ranking> {
+    Ok(Ranking::new(&SuspectImage::without_colours(ImageFile::open(image)?)?))
+}
+
+/// Calls `score` for each of `originals`, on several cores. Returns the results in their order.
+///
+/// # Errors
+/// The first error of `score`.
+pub fn score_all<Item: Send, Score: Send>(
+    originals: impl Iterator<Item = Item> + Send,
+    score: impl Fn(Item) -> Result<Score> + Sync,
+) -> Result<Vec<Score>> {
+    let mut scores = Vec::new();
+    for_each_in_order(originals, images_at_once(), score, |score| scores.push(score));
+    scores.into_iter().collect()
+}
+
+/// Returns how many originals with a low score are worth a search, after `response`.
+pub fn guesses(response: &TraceResponse) -> usize {
+    if response.is_traced() { 0 } else { GUESSES }
 }
 
 /// Sends the originals in `queue` in as few requests as possible. Each request repeats the originals whose
 /// watermark was found, so the last response replaces the earlier ones. That includes the watermarks of
 /// the `blind` response, because their originals may have refuted them.
-fn trace_in_batches(
-    mut queue: Vec<&Original>,
+///
+/// # Errors
+/// A request failed, or an original cannot be read.
+pub fn trace_in_batches<'a>(
+    mut queue: Vec<&'a Original>,
     blind: Option<&TraceResponse>,
     image_bytes: u64,
     mut send: impl FnMut(&[Vec<u8>]) -> Result<TraceResponse>,
-) -> Result<TraceResponse> {
+) -> Result<Traced<'a>> {
     let free_bytes = FILES_BYTES_MAX.saturating_sub(image_bytes);
     loop {
         let mut batch = queue.drain(..batch_length(&queue, free_bytes)).collect_vec();
         let contents: Vec<_> = batch.iter().map(|it| it.content()).try_collect()?;
         let mut response = send(&contents)?;
+        let used = batch.iter().copied().filter(|it| it.is_mentioned_in(&response)).collect();
         let is_needed = |original: &&Original| {
-            blind.into_iter().chain([&response]).any(|it| has_watermark_of(it, original))
+            blind.into_iter().chain([&response]).any(|it| original.has_watermark_in(it))
         };
         batch.retain(is_needed);
         if queue.is_empty() || (response.explained && !queue.iter().any(is_needed)) {
-            return Ok(response);
+            return Ok(Traced { response, used });
         }
         let left_count = queue.len();
         let repeated_count = batch.len();
         queue.splice(..0, batch);
         if batch_length(&queue, free_bytes) == repeated_count {
             let warning = "not all originals were used; crop to one image, and trace again";
-            response.warnings.push(Warning::new("originals_skipped", warning));
-            return Ok(response);
+            response.warnings.push(Warning::new(ORIGINALS_SKIPPED, warning));
+            return Ok(Traced { response, used });
         }
         output::eprint(&format!("searching the likely originals: {left_count} left"));
     }
 }
 
-/// Returns true if `response` has a name or a lead from a copy of `original`.
-fn has_watermark_of(response: &TraceResponse, original: &Original) -> bool {
-    let leads = response.leads.iter().filter(|lead| lead.mark.is_some());
-    let mut copies = response.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
-    copies.any(|view| view.record.images().any(|image| original.marked_as.contains(&image)))
-}
-
 /// Asks the ledger about the file's SHA-256, which is all that older records have, and about its pixel
 /// digest.
-fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
+///
+/// # Errors
+/// The file is no image, or it or the ledger cannot be read.
+pub fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
     let is_special = files::is_stdio(path) || path.metadata().is_ok_and(|it| !it.is_file());
     ensure!(!is_special, "--original {} is not a regular file", path.escaped());
     let content = files::read_image(path, FILES_BYTES_MAX)?;
@@ -266,7 +311,8 @@ fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<Fil
         return Ok(if is_copy { FileRole::MarkedCopy } else { FileRole::Unknown });
     }
     let bytes = content.len() as u64;
-    let original = Original { path: path.to_owned(), marked_as, bytes, features: OnceLock::new() };
+    let path = path.to_owned();
+    let original = Original { path, pixel_digest, marked_as, bytes, features: OnceLock::new() };
     Ok(FileRole::Original(Box::new(original)))
 }
 
@@ -280,11 +326,32 @@ fn cannot_be_marked(error: &anyhow::Error) -> bool {
 }
 
 impl Original {
+    /// Returns true if `digest`, from a record, stands for this image.
+    pub fn has_digest(&self, digest: Digest) -> bool {
+        digest == self.pixel_digest || self.marked_as.contains(&digest)
+    }
+
+    /// Returns true if `response` is about this image, even if it has found no watermark.
+    pub fn is_mentioned_in(&self, response: &TraceResponse) -> bool {
+        response.mentioned_images().any(|digest| self.has_digest(digest))
+    }
+
+    /// Returns true if `response` has a name or a lead from a copy of this image.
+    pub fn has_watermark_in(&self, response: &TraceResponse) -> bool {
+        let leads = response.leads.iter().filter(|lead| lead.mark.is_some());
+        let copies = response.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
+        copies.flat_map(|view| view.record.images()).any(|digest| self.has_digest(digest))
+    }
+
     fn content(&self) -> Result<Vec<u8>> {
         files::read(&self.path, FILES_BYTES_MAX)
     }
 
-    fn features(&self) -> Result<&CoarseFeatures> {
+    /// Returns what a ranking needs. The first call decodes the file.
+    ///
+    /// # Errors
+    /// The file cannot be read or decoded.
+    pub fn features(&self) -> Result<&CoarseFeatures> {
         let analyse = || {
             let file = self.content()?;
             let sha256 = *self.marked_as.first().expect("an original was marked");
@@ -295,7 +362,7 @@ impl Original {
     }
 
     /// Returns true if one request can hold this file and an image of `image_bytes`.
-    fn fits(&self, image_bytes: u64) -> bool {
+    pub fn fits(&self, image_bytes: u64) -> bool {
         self.bytes + image_bytes <= FILES_BYTES_MAX
     }
 }
@@ -334,7 +401,9 @@ mod tests {
     fn original(path: PathBuf) -> Original {
         let content = std::fs::read(&path).unwrap();
         let marked_as = [Digest::sha256(&content)].into();
-        Original { path, marked_as, bytes: content.len() as u64, features: OnceLock::new() }
+        let pixel_digest = Digest::sha256_parts([&b"pixels"[..], &content]);
+        let bytes = content.len() as u64;
+        Original { path, pixel_digest, marked_as, bytes, features: OnceLock::new() }
     }
 
     /// Returns 40 originals. The content of each is its number.
@@ -355,6 +424,7 @@ mod tests {
     fn batches_respect_the_count_and_the_size() {
         let original = Original {
             path: PathBuf::new(),
+            pixel_digest: Digest::default(),
             marked_as: BTreeSet::new(),
             bytes: 10,
             features: OnceLock::new(),
@@ -368,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_original_that_the_image_shows_is_sent_and_each_is_analysed_once() {
+    fn unlikely_original_is_sent_only_while_nobody_is_named_and_each_is_analysed_once() {
         let dir = tempfile::tempdir().unwrap();
         let contents = [&include_bytes!("../../../../assets/dandelions.jpg")[..], PHOTO];
         let write = |content: &[u8]| {
@@ -377,45 +447,48 @@ mod tests {
             original(path)
         };
         let originals = Originals { files: contents.map(write).into(), has_directory: true };
-        let trace = || {
+        let trace = |response: TraceResponse| {
             let mut sent = Vec::new();
             let send = |batch: &[Vec<u8>]| {
                 sent.extend(batch.iter().map(Vec::len));
-                Ok(naming(&[]))
+                Ok(response.clone())
             };
-            assert_eq!(originals.trace(PHOTO, send).unwrap().warnings, [only_ranked()]);
-            sent
+            let warnings = originals.trace(PHOTO, send).unwrap().response.warnings;
+            (sent, warnings)
         };
-        assert_eq!(trace(), [PHOTO.len()]);
+        assert_eq!(trace(naming(&[])), (vec![PHOTO.len(), contents[0].len()], vec![]));
         std::fs::remove_file(&originals.files[0].path).unwrap();
-        assert_eq!(trace(), [PHOTO.len()]);
+        let only_ranked = Warning::new(ORIGINALS_RANKED, ONLY_RANKED);
+        let other_image = naming(&[&[&copy("anna", "other")]]);
+        assert_eq!(trace(other_image), (vec![PHOTO.len()], vec![only_ranked]));
     }
 
     #[test]
     fn original_that_named_somebody_is_sent_again_with_later_batches() {
         let dir = tempfile::tempdir().unwrap();
         let (anna, bob) = (copy("anna", "0"), copy("bob", "39"));
-        let response =
-            trace_in_batches(originals(dir.path()).files.iter().collect(), None, 1, |batch| {
-                let mut response = naming(&[&[&anna], &[&bob]]);
-                if !has(batch, "39") {
-                    response.records.pop();
-                    response.images[1].scores[0].named = false;
-                }
-                Ok(if has(batch, "0") { response } else { naming(&[]) })
-            });
-        assert_eq!(response.unwrap().records.len(), 2);
+        let originals = originals(dir.path());
+        let traced = trace_in_batches(originals.files.iter().collect(), None, 1, |batch| {
+            let mut response = naming(&[&[&anna], &[&bob]]);
+            if !has(batch, "39") {
+                response.records.pop();
+                response.images[1].scores[0].named = false;
+            }
+            Ok(if has(batch, "0") { response } else { naming(&[]) })
+        });
+        assert_eq!(traced.unwrap().response.records.len(), 2);
     }
 
     #[test]
     fn clear_leak_needs_only_its_own_original_which_overrules_the_blind_name() {
         let (dir, anna) = (tempfile::tempdir().unwrap(), copy("anna", "39"));
         let mut sizes = Vec::new();
-        let response = originals(dir.path()).trace(b"", |batch| {
+        let originals = originals(dir.path());
+        let traced = originals.trace(b"", |batch| {
             sizes.push(batch.len());
             Ok(if has(batch, "39") { lead(LeadKind::Forgery, &anna) } else { explained_by(&anna) })
         });
-        assert_eq!((response.unwrap().is_traced(), sizes), (false, vec![0, 1]));
+        assert_eq!((traced.unwrap().response.is_traced(), sizes), (false, vec![0, 1]));
     }
 
     #[test]
@@ -424,9 +497,9 @@ mod tests {
         let blind = naming(&[&[&copy("anna", "0")]]);
         let send =
             |batch: &[Vec<u8>]| Ok(if has(batch, "0") { naming(&[]) } else { blind.clone() });
-        let response =
-            trace_in_batches(originals(dir.path()).files.iter().collect(), Some(&blind), 1, send);
-        assert!(!response.unwrap().is_traced());
+        let originals = originals(dir.path());
+        let traced = trace_in_batches(originals.files.iter().collect(), Some(&blind), 1, send);
+        assert!(!traced.unwrap().response.is_traced());
     }
 
     #[test]

@@ -1,0 +1,208 @@
+//! The list of the files that this user has marked. `mark` adds to it, `trace` reads it, and `records
+//! forget` removes from it. Begin with [`OriginalList`].
+//!
+//! The list is one private file in the state directory. It has paths and digests, and no image. Each
+//! entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path contains.
+
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use itertools::Itertools as _;
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_types::Digest;
+
+use crate::shared::destination::Destination;
+use crate::shared::files::{EscapedPath as _, ReadError, parent_dir};
+
+/// The list's path in the state directory.
+const LIST_FILE: &str = "originals/list";
+const PRIVATE_DIR_MODE: u32 = 0o700;
+
+/// Where a file was when copies were marked from it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedOriginal {
+    /// The absolute path, without symbolic links.
+    pub path: PathBuf,
+    /// The cluster that has marked it. A proxy may hide that.
+    pub cluster: Option<ClusterUuid>,
+    pub sha256: Digest,
+    /// The SHA-256 again, if the record is too old to have a pixel digest.
+    pub pixel_digest: Digest,
+}
+
+impl ListedOriginal {
+    /// Returns the entry for the file at `path`, from which `copy` was made. Returns `None` for a pipe.
+    pub fn new(path: &Path, cluster: Option<ClusterUuid>, copy: &Record) -> Option<Self> {
+        let path = path.canonicalize().ok().filter(|path| path.is_file())?;
+        let sha256 = copy.cover_sha256;
+        Some(Self { path, cluster, sha256, pixel_digest: copy.pixel_digest().unwrap_or(sha256) })
+    }
+
+    /// Returns true if `digest`, from a record, stands for the image that was marked.
+    pub fn has_digest(&self, digest: Digest) -> bool {
+        digest == self.sha256 || digest == self.pixel_digest
+    }
+
+    fn parse(entry: &[u8]) -> Option<Self> {
+        let fields = entry.splitn(4, |&byte| byte == b' ');
+        let (cluster, sha256, pixel_digest, path) = fields.collect_tuple()?;
+        Some(Self {
+            path: OsStr::from_bytes(path).into(),
+            cluster: str::from_utf8(cluster).ok()?.parse().ok().map(ClusterUuid),
+            sha256: str::from_utf8(sha256).ok()?.parse().ok()?,
+            pixel_digest: str::from_utf8(pixel_digest).ok()?.parse().ok()?,
+        })
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let cluster = self.cluster.map_or_else(|| "-".to_owned(), |cluster| cluster.0.to_string());
+        let fields = format!("{cluster} {} {} ", self.sha256, self.pixel_digest);
+        [fields.as_bytes(), self.path.as_os_str().as_bytes(), b"\0"].concat()
+    }
+}
+
+/// The list of one user. It has each path once, the newest first.
+pub struct OriginalList {
+    file: PathBuf,
+}
+
+impl OriginalList {
+    /// Returns the list of the user of this process, or `None` if there is no home directory.
+    pub fn of_this_user() -> Option<Self> {
+        UserDirs::of_this_process().state.as_deref().map(Self::in_dir)
+    }
+
+    fn in_dir(state: &Path) -> Self {
+        Self { file: state.join(LIST_FILE) }
+    }
+
+    /// Returns the entries, without any that are corrupt.
+    ///
+    /// # Errors
+    /// The list exists, and cannot be read.
+    pub fn read(&self) -> Result<Vec<ListedOriginal>> {
+        match fs::read(&self.file) {
+            Ok(list) => {
+                Ok(list.split(|&byte| byte == 0).filter_map(ListedOriginal::parse).collect())
+            }
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            Err(cause) => Err(ReadError::Io { path: self.file.clone(), cause }.into()),
+        }
+    }
+
+    /// Adds the files that were `marked`, of which the last is the newest.
+    ///
+    /// # Errors
+    /// The list cannot be read or written.
+    pub fn add(&self, marked: Vec<ListedOriginal>) -> Result<()> {
+        let _lock = self.lock()?;
+        let all = marked.into_iter().rev().chain(self.read()?);
+        self.write(&all.unique_by(|entry| entry.path.clone()).collect_vec())
+    }
+
+    /// Removes each path that may contain `name`, in any spelling. Returns their number.
+    ///
+    /// # Errors
+    /// The list cannot be read or written.
+    pub fn forget(&self, name: &Recipient) -> Result<usize> {
+        if self.read()?.is_empty() {
+            return Ok(0);
+        }
+        let _lock = self.lock()?;
+        let search = NameSearch::new(name);
+        let (kept, dropped): (Vec<_>, Vec<_>) = (self.read()?.into_iter())
+            .partition(|entry| search.find_in(&entry.path.to_string_lossy()) == Occurrence::Absent);
+        self.write(&kept)?;
+        Ok(dropped.len())
+    }
+
+    /// Creates the list's directory, and keeps other commands from changing it until the result is dropped.
+    fn lock(&self) -> Result<File> {
+        let dir = parent_dir(&self.file);
+        let lock = || {
+            DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(dir)?;
+            let lock = File::open(dir)?;
+            lock.lock()?;
+            anyhow::Ok(lock)
+        };
+        lock().with_context(|| format!("cannot write {}", self.file.escaped()))
+    }
+
+    fn write(&self, entries: &[ListedOriginal]) -> Result<()> {
+        let list = entries.iter().flat_map(ListedOriginal::to_bytes).collect_vec();
+        Destination::open(&self.file, true)?.private().write(&list)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn entry(path: &[u8], content: &[u8]) -> ListedOriginal {
+        ListedOriginal {
+            path: OsStr::from_bytes(path).into(),
+            cluster: Some(ClusterUuid(uuid::Uuid::max())),
+            sha256: Digest::sha256(content),
+            pixel_digest: Digest::sha256(b"pixels"),
+        }
+    }
+
+    #[test]
+    fn list_is_private_and_has_each_path_once_the_newest_first() {
+        let state = tempfile::tempdir().unwrap();
+        let list = OriginalList::in_dir(state.path());
+        assert_eq!(list.read().unwrap(), []);
+        let odd = ListedOriginal { cluster: None, ..entry(b"/a b\n\xff.jpg", b"odd") };
+        list.add(vec![entry(b"/slide.png", b"old"), odd.clone()]).unwrap();
+        list.add(vec![entry(b"/b.jpg", b"b"), entry(b"/slide.png", b"new")]).unwrap();
+        assert_eq!(
+            list.read().unwrap(),
+            [entry(b"/slide.png", b"new"), entry(b"/b.jpg", b"b"), odd]
+        );
+        for path in [&list.file, parent_dir(&list.file)] {
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{path:?}");
+        }
+    }
+
+    #[test]
+    fn corrupt_entry_costs_no_other() {
+        let state = tempfile::tempdir().unwrap();
+        let list = OriginalList::in_dir(state.path());
+        list.add(vec![entry(b"/a.jpg", b"a"), entry(b"/b.jpg", b"b")]).unwrap();
+        fs::write(&list.file, &fs::read(&list.file).unwrap()[50..]).unwrap();
+        assert_eq!(list.read().unwrap(), [entry(b"/a.jpg", b"a")]);
+    }
+
+    #[test]
+    fn commands_that_run_at_once_lose_no_entry() {
+        let state = tempfile::tempdir().unwrap();
+        let list = &OriginalList::in_dir(state.path());
+        std::thread::scope(|scope| {
+            for name in b'a'..=b'h' {
+                scope.spawn(move || list.add(vec![entry(&[name], b"")]).unwrap());
+            }
+        });
+        assert_eq!(list.read().unwrap().len(), 8);
+    }
+
+    #[test]
+    fn forgetting_drops_the_paths_with_any_spelling_of_the_name() {
+        let state = tempfile::tempdir().unwrap();
+        let list = OriginalList::in_dir(state.path());
+        let name = "Anna Müller".parse().unwrap();
+        assert_eq!(list.forget(&name).unwrap(), 0);
+        let paths = ["/for ANNA MÜLLER/1.jpg", "/shoot/mueller_anna.jpg", "/shoot/anna.jpg"];
+        list.add(paths.map(|path| entry(path.as_bytes(), b"")).into()).unwrap();
+        assert_eq!(list.forget(&name).unwrap(), 2);
+        assert_eq!(list.read().unwrap(), [entry(b"/shoot/anna.jpg", b"")]);
+    }
+}

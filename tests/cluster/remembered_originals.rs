@@ -1,0 +1,182 @@
+//! Tests that a plain `trace` uses the originals that were marked on this machine, and only where it may.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use image::imageops::{FilterType, resize};
+use image::{ImageFormat, RgbImage};
+use stegcluster_stego::default_cover;
+
+use crate::support::{Cluster, command};
+use crate::watermarks::crop;
+
+const OTHER_PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
+const ASKS_FOR_ORIGINAL: &str = "pass --original";
+
+/// A user with a home directory, who has marked `photo.png` for anna.
+struct Sender {
+    home: tempfile::TempDir,
+}
+
+impl Sender {
+    fn new(cluster: &Cluster) -> Self {
+        let sender = Self { home: tempfile::tempdir().unwrap() };
+        fs::write(sender.path("photo.png"), default_cover()).unwrap();
+        sender.run(port_of(cluster), "mark photo.png --for anna", 0);
+        let copy = fs::read(sender.path("photo.anna.png")).unwrap();
+        fs::write(sender.path("leak.png"), crop(&copy)).unwrap();
+        sender
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().canonicalize().unwrap().join(name)
+    }
+
+    fn list(&self) -> PathBuf {
+        self.path(".local/state/stegcluster/originals/list")
+    }
+
+    /// Runs a command in the home directory, asserts its exit code, and returns its output.
+    #[track_caller]
+    fn run(&self, port: u16, line: &str, code: i32) -> String {
+        let line = format!("{line} --servers=127.0.0.1:{port}");
+        let mut command = command(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let output = command.env("HOME", self.path("")).current_dir(&self.home).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        text
+    }
+
+    /// Asserts that `leak` names anna, with this original, or else blind.
+    #[track_caller]
+    fn assert_traced(&self, port: u16, leak: &str, original: Option<&str>) {
+        let text = self.run(port, &format!("trace {leak}"), 0);
+        let used = text.lines().find_map(|line| line.strip_prefix("  original: "));
+        assert_eq!(used.map(PathBuf::from), original.map(|name| self.path(name)), "{text}");
+        assert_eq!(text.contains(ASKS_FOR_ORIGINAL), original.is_none(), "{text}");
+        assert!(text.contains("made for anna") && !text.contains("stegcluster:"), "{text}");
+    }
+}
+
+fn port_of(cluster: &Cluster) -> u16 {
+    cluster.nodes[0].http_port
+}
+
+/// Returns a large photo with `copy` in a small circle. A blind trace finds neither a pattern nor an outline.
+fn poster_with(copy: &RgbImage) -> RgbImage {
+    let other = image::load_from_memory(OTHER_PHOTO).unwrap().into_rgb8();
+    let mut poster = resize(&other, 1800, 1200, FilterType::Nearest);
+    let radius = copy.width() / 2;
+    for (x, y, pixel) in copy.enumerate_pixels() {
+        if x.abs_diff(radius).pow(2) + y.abs_diff(radius).pow(2) < radius.pow(2) {
+            poster[(x + 40, y + 30)] = *pixel;
+        }
+    }
+    poster
+}
+
+#[test]
+fn leak_that_needs_its_original_is_traced_without_a_flag() {
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    let copy = image::open(sender.path("photo.anna.png")).unwrap().into_rgb8();
+    let poster = poster_with(&resize(&copy, 400, 400, FilterType::Triangle));
+    poster.save_with_format(sender.path("poster.bmp"), ImageFormat::Bmp).unwrap();
+    sender.assert_traced(port, "poster.bmp", Some("photo.png"));
+
+    // Newer files push the original beyond the search's limit. A clear leak still finds it.
+    let digest = "0".repeat(64);
+    let newer = (0..600).map(|number| {
+        let path = sender.path(&number.to_string());
+        fs::write(&path, "overwritten").unwrap();
+        format!("- {digest} {digest} {}\0", path.display())
+    });
+    let list = newer.collect::<String>() + &fs::read_to_string(sender.list()).unwrap();
+    fs::write(sender.list(), list).unwrap();
+    let text = sender.run(port, "trace poster.bmp", 3);
+    assert!(
+        text.contains("did not try 101 of the 601") && text.contains(ASKS_FOR_ORIGINAL),
+        "{text}"
+    );
+    sender.assert_traced(port, "leak.png", Some("photo.png"));
+}
+
+#[test]
+fn original_counts_only_while_it_has_its_place_and_its_pixels() {
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    let photo = sender.path("photo.png");
+    image::open(&photo).unwrap().save_with_format(&photo, ImageFormat::Bmp).unwrap();
+    sender.assert_traced(port, "leak.png", Some("photo.png"));
+    sender.run(port, "trace leak.png --report leak.html", 0);
+    let report = fs::read_to_string(sender.path("leak.html")).unwrap();
+    assert_eq!(report.matches("data:image/jpeg").count(), 1, "only the leak is in the report");
+
+    fs::write(&photo, OTHER_PHOTO).unwrap();
+    sender.assert_traced(port, "leak.png", None);
+    fs::remove_file(&photo).unwrap();
+    sender.assert_traced(port, "leak.png", None);
+
+    // A repeated `mark` makes no copy, but learns the new place.
+    fs::create_dir(sender.path("for Tom")).unwrap();
+    fs::write(sender.path("for Tom/photo.png"), default_cover()).unwrap();
+    std::os::unix::fs::symlink("for Tom/photo.png", &photo).unwrap();
+    assert!(sender.run(port, "mark photo.png --for anna", 0).contains("kept 1 copy"));
+    sender.assert_traced(port, "leak.png", Some("for Tom/photo.png"));
+
+    fs::remove_file(&photo).unwrap();
+    let text = sender.run(port, "records forget --yes --for tom", 0);
+    assert!(text.contains("dropped 1 path") && text.contains("other senders remain"), "{text}");
+    assert!(!fs::read_to_string(sender.list()).unwrap().contains("Tom"));
+    sender.assert_traced(port, "leak.png", None);
+}
+
+/// Starts a TCP proxy for `port`. Returns its own port, and all that clients have sent through it.
+fn recording_proxy(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
+    let forward = |mut from: TcpStream, mut to: TcpStream, seen: Arc<Mutex<Vec<u8>>>| {
+        std::thread::spawn(move || {
+            let mut buffer = vec![0; 1 << 16];
+            while let Ok(count @ 1..) = from.read(&mut buffer) {
+                seen.lock().unwrap().extend(&buffer[..count]);
+                let _ = to.write_all(&buffer[..count]);
+            }
+            let _ = to.shutdown(Shutdown::Write);
+        })
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy_port = listener.local_addr().unwrap().port();
+    let requests = Arc::<Mutex<Vec<u8>>>::default();
+    let seen = requests.clone();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let node = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            forward(client.try_clone().unwrap(), node.try_clone().unwrap(), seen.clone());
+            forward(node, client, Arc::default());
+        }
+    });
+    (proxy_port, requests)
+}
+
+#[test]
+fn original_goes_neither_to_a_named_address_nor_to_another_ledger() {
+    let cluster = Cluster::formed(1, &[]);
+    let sender = Sender::new(&cluster);
+    let (proxy_port, requests) = recording_proxy(port_of(&cluster));
+    let has_sent = |field| {
+        String::from_utf8_lossy(&requests.lock().unwrap()).contains(&format!("name={field:?}"))
+    };
+    sender.run(proxy_port, "trace leak.png", 0);
+    assert!(has_sent("file") && !has_sent("original"));
+    sender.run(proxy_port, "trace leak.png --original photo.png", 0);
+    assert!(has_sent("original"));
+
+    drop(cluster);
+    let other_cluster = Cluster::formed(1, &[]);
+    fs::write(sender.path("other.jpg"), OTHER_PHOTO).unwrap();
+    sender.run(port_of(&other_cluster), "mark other.jpg --for bob", 0);
+    let text = sender.run(port_of(&other_cluster), "trace leak.png", 3);
+    assert!(text.contains(ASKS_FOR_ORIGINAL) && !text.contains("stegcluster:"), "{text}");
+}

@@ -9,13 +9,14 @@ import numpy as np
 import costs
 import framing
 import leaks
-from trials import BASELINE_OF, UNSOLVED, is_baseline
+from trials import BASELINE_OF, UNSOLVED, is_baseline, is_informed
 
 TITLES = {
     "baseline": "baseline, blind",
     "blind": "blind",
     "baseline-original": "baseline with `--original`",
     "original": "with `--original`",
+    "plain": "plain, on the sender's machine",
 }
 SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "collage: halves")
 # With the original, at most this share of the forgeries from small images may name the victim.
@@ -153,6 +154,16 @@ class Report:
         real = self.real_leaks(column)
         return real and share(sum(bool(outcome.withdrawn) for outcome in real), len(real))
 
+    def only_blind_cell(self, column):
+        """Counts the leaks that lose a name to the original."""
+        if not is_informed(column):
+            return ""
+        blind = "baseline" if is_baseline(column) else "blind"
+        names = {(it.section, it.row, it.source): it.right for it in self.real_leaks(blind)}
+        pairs = [(names[key], it.right) for it in self.outcomes
+                 if it.column == column and (key := (it.section, it.row, it.source)) in names]
+        return pairs and share(sum(informed < blind for blind, informed in pairs), len(pairs))
+
     def cpu_rows(self):
         def cell(row, column):
             if not (cost := self.cpu.get((row, column))):
@@ -200,6 +211,7 @@ class Report:
         yield attack("traced after the worst removal attack", worst_row,
                      lambda row: row.startswith(("remove", "denoise")))
         yield self.row("everyday leaks", traced, "leaks")
+        yield ["real leaks that only a blind trace names", *map(self.only_blind_cell, self.columns)]
         yield self.row("simulated photos of screens and prints", traced, "leaks", leaks.CAMERA_KINDS.__contains__)
         yield self.row(f"the {len(self.edits)} ordinary edits", traced, "edits")
         yield self.row("names from unmarked images", wrong, "unmarked")
@@ -254,8 +266,8 @@ class Report:
     def failures(self):
         """Returns why the run failed. The baseline cannot fail it."""
         tested = [outcome for outcome in self.outcomes if not is_baseline(outcome.column)]
-        forged = [it for it in tested if it.column == "original" and is_small_forgery(it.row)]
-        real = self.real_leaks("original")
+        forged = [it for it in tested if it.column in ("original", "plain") and is_small_forgery(it.row)]
+        real = self.real_leaks("original") + self.real_leaks("plain")
         solved = [it for it in tested if it.row != UNSOLVED and not it.row.startswith("frame from")]
         wrong_count = sum(outcome.is_wrong for outcome in solved)
         errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)

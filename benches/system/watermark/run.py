@@ -10,6 +10,9 @@
     cpu          the node's CPU time per copy and per trace (costs.py)
     load         memory and elections while clients trace hard leaks on three nodes
 
+The column `plain` is `stegcluster trace` without a flag, on the machine that has marked all originals. The others
+send one request over HTTP. `cpu` and `load` measure only those.
+
 The sections from `edits` to `unmarked` share one ledger, in which each photo has twelve recipients. The photos
 that --count leaves over are never marked: they surround the leaks, and serve as unrelated images.
 
@@ -53,7 +56,7 @@ from report import Report
 from trials import Build, Case, generator, is_baseline, is_informed, log
 
 SECTIONS = ["psnr", "edits", "leaks", "attribution", "framing", "unmarked", "cpu", "load"]
-COLUMNS = ["baseline", "blind", "baseline-original", "original"]
+COLUMNS = ["baseline", "blind", "baseline-original", "original", "plain"]
 UNMARKED_BATCH = 50
 
 
@@ -159,6 +162,8 @@ class Benchmark:
         for build in self.builds:
             copies = self.each((build.client.distribute, original, recipients) for original in originals)
             build.copies |= dict(zip(originals, copies, strict=True))
+            if "plain" in build.columns:
+                build.client.mark_as_sender(self.options.stegcluster, originals)
 
     def shared_builds(self):
         if not self.builds:
@@ -215,12 +220,13 @@ class Benchmark:
 
     def cpu(self):
         with contextlib.ExitStack() as stack:
-            by_column = {column: node for node, columns in self.start(stack, "cpu") for column in columns}
+            started = self.start(stack, "cpu")
+            by_column = {column: node for node, columns in started for column in columns if column != "plain"}
             self.report.cpu = costs.cpu(self.options, by_column, self.photos, self.unrelated, self.others)
         self.report.outcomes += [outcome for cost in self.report.cpu.values() for outcome in cost.outcomes]
 
     def load(self):
-        if columns := [column for column in self.options.columns if not is_baseline(column)]:
+        if columns := [column for column in self.options.columns if column in ("blind", "original")]:
             self.report.load = costs.under_load(self.options, columns, self.photos, self.others)
             self.report.outcomes += self.report.load.outcomes
 

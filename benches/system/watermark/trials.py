@@ -16,7 +16,7 @@ from client import Client, MarkError, named
 # This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
 # The columns of the tested binary, each with the column of the older binary that it is compared with.
-BASELINE_OF = {"blind": "baseline", "original": "baseline-original"}
+BASELINE_OF = {"blind": "baseline", "original": "baseline-original", "plain": "baseline-original"}
 
 
 def is_baseline(column):
@@ -24,7 +24,7 @@ def is_baseline(column):
 
 
 def is_informed(column):
-    return column in ("original", "baseline-original")
+    return column in ("original", "baseline-original", "plain")
 
 
 def log(line):
@@ -117,6 +117,12 @@ def judge(section, case, source, column, status, response):
     )  # fmt: skip
 
 
+def trace(options, client, column, file, originals):
+    if column == "plain":
+        return client.trace_as_sender(options.stegcluster, file)
+    return client.trace(file, originals if is_informed(column) else ())
+
+
 def run(options, section, builds, source, cases):
     """Makes each leak once, and traces it on each build. `source` is the path of the image that leaks."""
     outcomes = []
@@ -131,7 +137,7 @@ def run(options, section, builds, source, cases):
             for column in build.columns:
                 if is_informed(column) and not case.originals:
                     continue
-                status, response = failure or build.client.trace(file, case.originals if is_informed(column) else ())
+                status, response = failure or trace(options, build.client, column, file, case.originals)
                 outcome = judge(section, case, source, column, status, response)
                 outcomes.append(outcome)
                 is_right = outcome.is_in_order if case.row.startswith("chain") else outcome.is_complete

@@ -68,6 +68,14 @@ impl ListedOriginal {
     }
 }
 
+/// What an erasure has done to the list.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ForgottenPaths {
+    pub dropped: usize,
+    /// The paths that stay, although they may spell the name differently.
+    pub similar: Vec<PathBuf>,
+}
+
 /// The list of one user. It has each path once, the newest first.
 pub struct OriginalList {
     file: PathBuf,
@@ -107,20 +115,31 @@ impl OriginalList {
         self.write(&all.unique_by(|entry| entry.path.clone()).collect_vec())
     }
 
-    /// Removes each path that may contain `name`, in any spelling. Returns their number.
+    /// Removes each path that has `name` as whole words, by the rule for titles.
     ///
     /// # Errors
     /// The list cannot be read or written.
-    pub fn forget(&self, name: &Recipient) -> Result<usize> {
+    pub fn forget(&self, name: &Recipient) -> Result<ForgottenPaths> {
+        let mut forgotten = ForgottenPaths::default();
         if self.read()?.is_empty() {
-            return Ok(0);
+            return Ok(forgotten);
         }
         let _lock = self.lock()?;
         let search = NameSearch::new(name);
-        let (kept, dropped): (Vec<_>, Vec<_>) = (self.read()?.into_iter())
-            .partition(|entry| search.find_in(&entry.path.to_string_lossy()) == Occurrence::Absent);
+        let mut kept = Vec::new();
+        for entry in self.read()? {
+            match search.find_in(&entry.path.to_string_lossy()) {
+                Occurrence::Certain => {
+                    forgotten.dropped += 1;
+                    continue;
+                }
+                Occurrence::Possible => forgotten.similar.push(entry.path.clone()),
+                Occurrence::Absent => {}
+            }
+            kept.push(entry);
+        }
         self.write(&kept)?;
-        Ok(dropped.len())
+        Ok(forgotten)
     }
 
     /// Creates the list's directory, and keeps other commands from changing it until the result is dropped.
@@ -195,14 +214,15 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_drops_the_paths_with_any_spelling_of_the_name() {
+    fn forgetting_drops_the_paths_with_the_name_and_reports_similar_ones() {
         let state = tempfile::tempdir().unwrap();
         let list = OriginalList::in_dir(state.path());
-        let name = "Anna Müller".parse().unwrap();
-        assert_eq!(list.forget(&name).unwrap(), 0);
-        let paths = ["/for ANNA MÜLLER/1.jpg", "/shoot/mueller_anna.jpg", "/shoot/anna.jpg"];
+        let name = "Ida".parse().unwrap();
+        assert_eq!(list.forget(&name).unwrap(), ForgottenPaths::default());
+        let paths = ["/for IDA/1.jpg", "/shoot/ida_2.jpg", "/holidays/1.jpg", "/shoot/3.jpg"];
         list.add(paths.map(|path| entry(path.as_bytes(), b"")).into()).unwrap();
-        assert_eq!(list.forget(&name).unwrap(), 2);
-        assert_eq!(list.read().unwrap(), [entry(b"/shoot/anna.jpg", b"")]);
+        let forgotten = ForgottenPaths { dropped: 2, similar: vec![paths[2].into()] };
+        assert_eq!(list.forget(&name).unwrap(), forgotten);
+        assert_eq!(list.read().unwrap().len(), 2);
     }
 }

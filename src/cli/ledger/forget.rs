@@ -8,7 +8,8 @@ use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 
 use crate::exit;
-use crate::image::original_list::OriginalList;
+use crate::image::original_list::{ForgottenPaths, OriginalList};
+use crate::shared::files::EscapedPath as _;
 use crate::shared::output;
 use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
@@ -58,14 +59,12 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     if !args.json {
         output::print(&render(&response));
     }
-    let dropped =
-        OriginalList::of_this_user().map_or(Ok(0), |list| list.forget(&request.recipient));
-    match &dropped {
-        Ok(count) => output::print(&format!(
-            "dropped {} with the name from your list of originals on this machine; the lists \
-             of other senders remain\n",
-            counted(*count, "path")
-        )),
+    let paths = match OriginalList::of_this_user() {
+        Some(list) => list.forget(&request.recipient),
+        None => Ok(ForgottenPaths::default()),
+    };
+    match &paths {
+        Ok(paths) => output::print(&render_paths(paths)),
         Err(error) => output::error(&format!("the list of originals may have the name: {error:#}")),
     }
     for (node, reason) in &response.unconfirmed {
@@ -88,7 +87,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
             response.similar.iter().join(", ")
         ));
     }
-    Ok(if response.complete && dropped.is_ok() { exit::OK } else { exit::FAILED })
+    Ok(if response.complete && paths.is_ok() { exit::OK } else { exit::FAILED })
 }
 
 fn render(response: &ForgetResponse) -> String {
@@ -103,6 +102,22 @@ fn render(response: &ForgetResponse) -> String {
     if response.complete {
         text +=
             "every member has rewritten its files; replace earlier backups, which keep the name\n";
+    }
+    text
+}
+
+fn render_paths(paths: &ForgottenPaths) -> String {
+    let mut text = format!(
+        "dropped {} with the name from your list of originals on this machine; the lists of other \
+         senders remain\n",
+        counted(paths.dropped, "path")
+    );
+    if let Some(example) = paths.similar.first() {
+        text += &format!(
+            "kept {} that may spell the name differently, such as {}\n",
+            counted(paths.similar.len(), "path"),
+            example.escaped()
+        );
     }
     text
 }

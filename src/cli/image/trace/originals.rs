@@ -254,7 +254,7 @@ pub fn trace_in_batches<'a>(
         let mut batch = queue.drain(..batch_length(&queue, free_bytes)).collect_vec();
         let contents: Vec<_> = batch.iter().map(|it| it.content()).try_collect()?;
         let mut response = send(&contents)?;
-        let used = batch.iter().copied().filter(|it| it.is_mentioned_in(&response)).collect();
+        let used = batch.iter().copied().filter(|it| it.is_subject_of(&response)).collect();
         let is_needed = |original: &&Original| {
             blind.into_iter().chain([&response]).any(|it| original.has_watermark_in(it))
         };
@@ -334,6 +334,13 @@ impl Original {
     /// Returns true if `response` is about this image, even if it has found no watermark.
     pub fn is_mentioned_in(&self, response: &TraceResponse) -> bool {
         response.mentioned_images().any(|digest| self.has_digest(digest))
+    }
+
+    /// Like [`Self::is_mentioned_in`], but false if this file is only mentioned as the copy that has leaked.
+    fn is_subject_of(&self, response: &TraceResponse) -> bool {
+        let leads = response.leads.iter().filter_map(|lead| lead.record.as_ref());
+        let mut records = response.records.iter().chain(leads);
+        records.any(|view| self.has_digest(view.record.cover_sha256))
     }
 
     /// Returns true if `response` has a name or a lead from a copy of this image.
@@ -500,6 +507,15 @@ mod tests {
         let originals = originals(dir.path());
         let traced = trace_in_batches(originals.files.iter().collect(), Some(&blind), 1, send);
         assert!(!traced.unwrap().response.is_traced());
+    }
+
+    #[test]
+    fn leaked_copy_that_was_marked_again_is_not_its_own_original() {
+        let dir = tempfile::tempdir().unwrap();
+        let originals = originals(dir.path());
+        let anna = Record { stego_sha256: Digest::sha256(b"1"), ..copy("anna", "0") };
+        let traced = originals.trace(b"", |_| Ok(explained_by(&anna))).unwrap();
+        assert_eq!(traced.used.iter().map(|it| &it.path).collect_vec(), [&dir.path().join("0")]);
     }
 
     #[test]

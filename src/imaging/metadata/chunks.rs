@@ -259,8 +259,11 @@ fn inflate(stream: &[u8]) -> Option<Vec<u8>> {
     // Ignore the zlib header and checksum, as browsers do. The chunk has its own checksum.
     let result =
         DeflateDecoder::new(stream.get(2..)?).take(bytes_max as u64 + 1).read_to_end(&mut out);
-    // Some writers omit the end of the stream.
-    let is_valid = result.err().is_none_or(|error| error.kind() == ErrorKind::UnexpectedEof);
+    let is_valid = match result {
+        Ok(_) => true,
+        // Some writers omit the end of the stream.
+        Err(error) => error.kind() == ErrorKind::UnexpectedEof && !out.is_empty(),
+    };
     (is_valid && out.len() <= bytes_max).then_some(out)
 }
 

@@ -82,8 +82,10 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
             _ => fields.add(property, text.split(';').map(str::to_owned)),
         }
     }
-    // Other sources often have only the day.
-    if let Some(date) = read_date(&exif) {
+    // Other sources often have only the day. Another day is a correction, as for a scan of an old print.
+    if let Some(date) = read_date(&exif)
+        && fields.texts(Property::Date).iter().all(|known| date.starts_with(known))
+    {
         fields.replace(Property::Date, date);
     }
     read_rendering(&exif, fields);

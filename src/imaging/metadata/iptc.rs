@@ -47,7 +47,8 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
         fields.add(property, texts(number));
     }
     // IIM writes a date as CCYYMMDD.
-    let days = texts(DATE_CREATED).filter(|day| day.len() == 8 && day.parse::<u32>().is_ok());
+    let is_set = |day: &String| day.len() == 8 && day.parse().is_ok_and(|digits: u32| digits > 0);
+    let days = texts(DATE_CREATED).filter(is_set);
     fields.add(Property::Date, days.map(|day| [&day[..4], &day[4..6], &day[6..]].join("-")));
     let mut rest = datasets;
     while take_dataset(&mut rest).is_some() {}

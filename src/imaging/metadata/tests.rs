@@ -265,12 +265,13 @@ fn text_that_is_too_long_for_iptc_is_not_truncated() {
 }
 
 #[test]
-fn xmp_overrides_a_cameras_caption_but_not_its_date() {
+fn xmp_overrides_a_camera_which_still_adds_the_time_of_day() {
     let date: [Field<'_>; 1] = [(0x9003, 2, b"2024:01:31 12:30:59\0")];
     let camera = exif(&tiff(&[(0x010e, 2, b"DIGITAL CAMERA\0")], Some((0x8769, &date))));
-    let edited = [camera, xmp("d:description='Harbour' p:DateCreated='2024-01-31'", "")].concat();
-    assert_eq!(copied(&edited, Caption), "Harbour");
-    assert_eq!(copied(&edited, Date), "2024-01-31T12:30:59");
+    let edited = |attribute| [&camera[..], &xmp(attribute, "")].concat();
+    assert_eq!(copied(&edited("d:description='Harbour'"), Caption), "Harbour");
+    assert_eq!(copied(&edited("p:DateCreated='2024-01-31'"), Date), "2024-01-31T12:30:59");
+    assert_eq!(copied(&edited("p:DateCreated='1965-07-04'"), Date), "1965-07-04");
 }
 
 #[test]
@@ -409,6 +410,25 @@ fn corrupt_block_is_reported_and_the_others_count() {
             (filter_jpeg(&jpeg(intact), Auto).0, vec![Loss::Caption])
         );
         assert_eq!(filter_jpeg(&file, Drop), (plain(), vec![]));
+    }
+}
+
+#[test]
+fn truncated_png_text_is_reported() {
+    let source = packet("p:Credit='Agency'", "");
+    let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::best());
+    encoder.write_all(source.as_bytes()).unwrap();
+    let deflated = encoder.finish().unwrap();
+    // The last bytes of a stream are its checksum and its end, which may be missing.
+    let deflated = &deflated[..deflated.len() - 8];
+    for (flag, text) in [(0, source.trim_end().as_bytes()), (1, deflated)] {
+        for length in 1..text.len() {
+            let content = [&b"XML:com.adobe.xmp\0"[..], &[flag, 0, 0, 0], &text[..length]].concat();
+            let metadata = ImageMetadata::from_png(&png(&[(b"iTXt", &content)]));
+            let (kept, losses) = metadata.filtered(Auto);
+            let has_credit = kept.chunks().iter().any(|chunk| has(&chunk.content, "Agency"));
+            assert!(has_credit || losses == [Loss::Caption], "flag {flag}, {length} bytes");
+        }
     }
 }
 

@@ -188,7 +188,7 @@ class Report:
         def is_harder_pair(row):
             return row.startswith(("chain", "collage")) and row not in SIMPLE_PAIRS
 
-        for kind in ("JPEG", "PNG"):
+        for kind in ("JPEG", "PNG", "graphic"):
             levels = [mean_and_lowest(self.psnr.get((kind, column))) for column in self.columns]
             yield [f"PSNR of {kind} copies in dB: mean (lowest)", *levels]
         yield attack("uninvolved recipient named, forgeries", wrong, is_forgery)

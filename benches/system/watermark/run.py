@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures whom `trace` names, which leaks it finds, and what that costs. Prints Markdown tables.
 
-    psnr         how much marking changes a photo
+    psnr         how much marking changes a photo or a graphic
     edits        ordinary edits (edits.py)
     leaks        everyday leaks of photos and graphics (leaks.py)
     attribution  forgeries, chains, collages, removal and collusion (attacks.py)
@@ -29,6 +29,7 @@ os.environ["OMP_NUM_THREADS"] = os.environ["OPENBLAS_NUM_THREADS"] = "1"
 import argparse
 import contextlib
 import dataclasses
+import itertools
 import multiprocessing
 import pathlib
 import re
@@ -71,10 +72,9 @@ def leaked_copy(options, build, source):
 
 
 # Worker processes run the following functions.
-def psnr_levels(client, photo):
-    image = images.load(photo)
-    files = {"JPEG": photo.read_bytes(), "PNG": images.png(image)}
-    return {kind: cv2.PSNR(image, client.mark(file, "press").image()) for kind, file in files.items()}
+def psnr_levels(client, photo, graphic):
+    files = {"JPEG": photo.read_bytes(), "PNG": images.png(images.load(photo)), "graphic": graphic.read_bytes()}
+    return {kind: cv2.PSNR(images.decode(file), client.mark(file, "press").image()) for kind, file in files.items()}
 
 
 def try_edits(options, build, photo):
@@ -174,10 +174,16 @@ class Benchmark:
                 log("To trace the saved leaks again: " + " ".join(map(str, started[-1][0].process.args)))
         return self.builds
 
+    def draw_graphics(self):
+        """Returns the paths of as many graphics as there are photos, up to ten."""
+        directory, kinds = self.options.directory / "originals", graphics.KINDS[-len(self.photos) :]
+        return list(self.each((graphics.write, kind, directory, self.options.seed) for kind in kinds))
+
     def psnr(self):
+        pairs = list(zip(self.photos, itertools.cycle(self.draw_graphics())))
         with contextlib.ExitStack() as stack:
             for node, columns in self.start(stack, "psnr"):
-                levels = list(self.each((psnr_levels, Client.of(node), photo) for photo in self.photos))
+                levels = list(self.each((psnr_levels, Client.of(node), *pair) for pair in pairs))
                 self.report.psnr |= {(kind, it): [each[kind] for each in levels]
                                      for kind in levels[0] for it in columns}
 
@@ -187,8 +193,7 @@ class Benchmark:
 
     def leaks(self):
         options, builds = self.options, self.shared_builds()
-        kinds = graphics.KINDS[-len(self.photos) :]
-        drawn = list(self.each((graphics.write, kind, options.directory / "originals", options.seed) for kind in kinds))
+        drawn = self.draw_graphics()
         self.distribute(drawn, RECIPIENTS[:3])
         self.collect([(try_leaks, options, build, source, self.others)
                       for build in builds for source in self.photos + drawn])

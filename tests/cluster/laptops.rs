@@ -548,7 +548,7 @@ fn restart_keeps_the_listen_address_and_solo_after() {
 #[test]
 fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
     on_machines(3, &[], |machines| {
-        let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment | wc -l";
+        let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment";
         assert!(machines.run("n1", "mkdir tmp; TMPDIR=$PWD/tmp").status.success());
         machines.start_node("n1", "stegcluster serve --local 3 --open >>log");
         machines.wait_for_output("n1", "cat log", "http://127.0.0.1:8081/");
@@ -560,7 +560,9 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         machines.check("n1", mark, 0, &["this cluster is temporary"]);
         machines.check("n1", "stegcluster status", 0, &["anybody who reaches the client port"]);
         assert!(machines.stop_nodes("n1"));
-        assert_eq!(machines.transcript("n1", files).text.trim(), "0");
+        // This file is the sender's: `mark` has written it.
+        let list = "./.local/state/stegcluster/originals/list";
+        assert_eq!(machines.transcript("n1", files).text.trim(), list);
         machines.check("n1", "stegcluster status", 4, &["no node runs on this host"]);
 
         machines.start_node("n1", "stegcluster serve --local 3 --data-dir data >>log");

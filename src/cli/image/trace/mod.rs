@@ -86,7 +86,7 @@ pub struct TraceArgs {
 /// Where the originals come from.
 enum OriginalSource {
     Named(Originals),
-    Remembered(Remembered),
+    Remembered(Box<Remembered>),
     /// This user has no list of originals, or no node may get them.
     None,
 }
@@ -206,7 +206,8 @@ impl OriginalSource {
         };
         match servers.with_list(servers.iter().filter_map(private)) {
             Some(private) => {
-                Self::Remembered(Remembered::new(listed, watermark_client(private), consistency))
+                let client = watermark_client(private);
+                Self::Remembered(Box::new(Remembered::new(listed, client, consistency)))
             }
             None => Self::None,
         }

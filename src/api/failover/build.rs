@@ -146,9 +146,12 @@ impl<'a> Draft<'a> {
     fn find_fault(&self) -> Option<Fault<'a>> {
         let election = *self.elections.first()?;
         let transfer = self.exchanges(MessageKind::Transfer, self.old_term).next();
-        let suspicion = match transfer {
-            Some(_) => None,
-            None => self.failed_probes(election.leader, self.old_term).first().copied(),
+        // A history from before the election has at most the probes of a false alarm.
+        let is_winners = |it: &Sighting<'a>| it.node == election.leader && it.term >= election.term;
+        let suspicion = if transfer.is_none() && self.merged.sightings.iter().any(is_winners) {
+            self.failed_probes(election.leader, self.old_term).first().copied()
+        } else {
+            None
         };
         // The connection closed because of the fault. But a silent leader was last heard before it.
         let noticed_ms =

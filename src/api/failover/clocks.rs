@@ -179,7 +179,12 @@ fn pair<'a>(halves: Vec<Half<'a>>, offsets: &[f64]) -> Vec<Pairing<'a>> {
         });
     }
     for (index, &receiver) in receivers.iter().enumerate() {
-        if !senders.iter().chain(&receivers[..index]).any(|other| other.key == receiver.key) {
+        // The two copies of a hedged request may get different responses.
+        let is_sent = |sender: &Half<'a>| {
+            RequestKey { is_granted: receiver.key.is_granted, ..sender.key } == receiver.key
+        };
+        let is_repeated = receivers[..index].iter().any(|other| other.key == receiver.key);
+        if !senders.iter().any(is_sent) && !is_repeated {
             pairings.push(Pairing::One(receiver));
         }
     }

@@ -313,3 +313,13 @@ fn durations_have_a_unit() {
     assert_eq!(texts, ["0.0 ms", "9.9 ms", "12 ms", "9999 ms", "10.0 s", "99.9 s", "10 min"]);
     assert_eq!(format_ms(None), "-");
 }
+
+#[test]
+fn old_history_of_the_winner_does_not_date_the_fault() {
+    let mut histories = crash(0.0, 0.0);
+    // The observer has n2's history only from before the crash, with a false alarm at 50 ms.
+    histories[1].history.observations.truncate(2);
+    assert_eq!(Timeline::with_probe(1, &histories, &[]), None);
+    add(&mut histories[2], 100.0, Fact::Fault { node: name("n1"), action: FaultAction::Crash });
+    assert!((timeline(&histories, &[]).origin_ms - 100.0).abs() < 0.001);
+}

@@ -38,15 +38,17 @@ impl HistoryCollector {
     }
 
     /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a node that
-    /// does not respond.
-    pub fn collect(&mut self, client: &Client, first_term: u64) {
+    /// does not respond, and then returns false.
+    pub fn collect(&mut self, client: &Client, first_term: u64) -> bool {
         let responses = client.servers().map_concurrently(|it| self.fetch(client, it, first_term));
         let fetched: Vec<AlignedHistory> = responses.into_iter().flatten().collect();
         self.histories.retain(|AlignedHistory { history: old, .. }| {
             let is_replaced = fetched.iter().any(|new| new.history.is_same_process(old));
             !is_replaced && old.observations.iter().any(|it| it.term >= first_term)
         });
+        let is_complete = fetched.len() == client.servers().len();
         self.histories.extend(fetched);
+        is_complete
     }
 
     fn fetch(&self, client: &Client, server: &Server, first_term: u64) -> Option<AlignedHistory> {

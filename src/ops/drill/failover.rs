@@ -220,11 +220,11 @@ impl Drill<'_> {
         };
         let mut timeline = None;
         poll_until(clock::now() + HISTORY_TIMEOUT, &self.interrupt.forced, || {
-            self.collector.collect(&self.client, old_term);
+            let has_all = self.collector.collect(&self.client, old_term);
             self.leaders.record_histories(self.collector.histories());
             timeline = Timeline::with_probe(old_term, self.collector.histories(), &acks_ms);
             let has_return = timeline.as_ref()?.times.caught_up_ms.is_some();
-            (has_return || recovery != Recovery::Complete).then_some(())
+            ((has_all && has_return) || recovery != Recovery::Complete).then_some(())
         });
         timeline
     }

@@ -12,7 +12,7 @@ use stegcluster_cluster::bootstrap::message::{
 };
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig, VoteMessage};
+use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig, VoteRequest};
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
 /// rest is the body. The body is read as every type of message.
@@ -42,7 +42,7 @@ pub fn message(input: &[u8]) {
         }
     }
     round_trip::<AppendEntriesRequest<TypeConfig>>(body);
-    round_trip::<VoteMessage>(body);
+    round_trip::<VoteRequest>(body);
     round_trip::<TransferLeaderRequest<TypeConfig>>(body);
     round_trip::<SnapshotHeader>(body);
     round_trip::<Record>(body);

@@ -266,8 +266,8 @@ pub struct NodeStatus {
     /// The node's wall clock when it made this entry, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub time_ms: Option<u64>,
-    /// How far the node's clock is ahead of the median of all nodes, or how far it has jumped forward
-    /// in the last hour, in milliseconds. Negative if it is behind.
+    /// How far the node's clock is ahead of the median of all nodes, in milliseconds. Negative if it is
+    /// behind.
     pub clock_error_ms: i64,
     pub version: String,
 }

@@ -9,6 +9,7 @@
 //! - `state` decides what a node does with a write.
 //! - `solo` decides when a node stops waiting for a quorum.
 //! - `peer` is the transport between nodes.
+//! - `peer_status` has what the other nodes report about themselves.
 //! - `store` is the interface to the database.
 //! - `observe` records events, failovers, traffic and metrics.
 //! - `replica` assembles these parts for a real or a simulated node.
@@ -21,6 +22,7 @@ pub mod ledger;
 pub mod membership;
 pub mod observe;
 pub mod peer;
+pub mod peer_status;
 pub mod raft;
 pub mod replica;
 pub mod solo;

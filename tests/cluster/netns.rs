@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use stegcluster_api::cluster::{NodeCondition, Role};
+use stegcluster_api::cluster::Role;
 
 use crate::deployment::metric;
 use crate::support::{Client, Cluster, Host, commit_all};
@@ -263,17 +263,16 @@ fn leader_in_a_one_way_partition_is_replaced_and_acknowledges_nothing() {
 }
 
 #[test]
-fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
+fn leader_behind_an_mtu_black_hole_steps_down() {
     with_lan("mtu", NO_SOLO, |lan, cluster| {
         let old = cluster.wait_healthy();
         let term = cluster.term(old);
         lan.limit_mtu(old, "1400");
         let (new_term, acknowledged) = wait_for_new_leader(cluster, old, term, "during");
         let other = &cluster.nodes[(old + 1) % 3].client;
-        let status = cluster.wait("the status names the node and the cause", |_| {
+        let status = cluster.wait("the status names the node", |_| {
             let status = other.status()?;
-            let stalled = status.nodes[old].condition == Some(NodeCondition::NotReplicating);
-            (stalled && status.warnings.concat().contains("MTU")).then_some(status)
+            (!status.nodes[old].healthy).then_some(status)
         });
         assert_eq!((status.quorum, status.healthy, status.can_lose), (true, false, 0));
         assert_eq!(metric(cluster, (old + 1) % 3, "cluster_healthy"), Some(0.0));
@@ -284,23 +283,5 @@ fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
         lan.limit_mtu(old, "1500");
         wait_for_step_down(cluster, old, new_term);
         cluster.assert_replicated(&acknowledged);
-    });
-}
-
-#[test]
-fn black_hole_for_jumbo_frames_is_reported() {
-    with_lan("jumbo", NO_SOLO, |lan, cluster| {
-        for (index, spoke) in lan.spokes.iter().enumerate() {
-            cluster.kill(index);
-            ip(&["-n", spoke, "link", "set", "eth0", "mtu", "9000"]).unwrap();
-            lan.limit_mtu(index, "9000");
-        }
-        (0..3).for_each(|index| cluster.start(index));
-        let leader = cluster.wait_healthy();
-        lan.limit_mtu((leader + 1) % 3, "8950");
-        cluster.wait("the leader names the cause", |cluster| {
-            let status = cluster.nodes[leader].client.status()?;
-            (status.can_lose == 0 && status.warnings.concat().contains("MTU")).then_some(())
-        });
     });
 }

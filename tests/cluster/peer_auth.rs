@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::mpsc::RecvTimeoutError;
 
 use http_body_util::{BodyExt as _, Full};
 use rand::rngs::SmallRng;
@@ -20,7 +21,8 @@ use stegcluster_ops::client::{Client, EmbedRequest, RetryPolicy, StopSignal};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_platform::auth::{ClusterSecret, Keyring, PeerAuth, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::net::{TrafficClass, dial};
+use stegcluster_platform::net::TrafficClass;
+use stegcluster_platform::net::dial::{self, Connection};
 use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -110,15 +112,27 @@ impl Impostor {
 
     /// Returns `None` if the connection fails.
     fn post(&self, address: &str, path: &str, body: &str) -> Option<Reply> {
+        let mut connection = self.connect(address, || {})?;
+        self.post_on(&mut connection, path, body)
+    }
+
+    fn connect(
+        &self,
+        address: &str,
+        on_reset: impl FnOnce() + Send + 'static,
+    ) -> Option<Connection> {
+        let rt = RaftRt::new(self.runtime.handle().clone());
+        let auth = PeerAuth::Secret(self.keyring.clone());
+        let dialling = dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, &auth, on_reset);
+        self.runtime.block_on(dialling).ok()
+    }
+
+    fn post_on(&self, connection: &mut Connection, path: &str, body: &str) -> Option<Reply> {
         let content = Full::from(body.to_owned()).map_err(|never| match never {}).boxed_unsync();
         let mut request = http::Request::post(path).header("host", "x").body(content).unwrap();
         self.sender.write_envelope(request.headers_mut(), None);
         put_checksum(request.headers_mut(), crc32fast::hash(body.as_bytes()));
-        let rt = RaftRt::new(self.runtime.handle().clone());
-        let auth = PeerAuth::Secret(self.keyring.clone());
         self.runtime.block_on(async {
-            let mut connection =
-                dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, &auth).await.ok()?;
             let (head, body) = connection.sender.send_request(request).await.ok()?.into_parts();
             let body = body.collect().await.ok()?.to_bytes().into();
             Some(Reply { status: head.status.as_u16(), headers: head.headers, body })
@@ -374,6 +388,27 @@ fn removed_node_is_rejected_on_every_route() {
         }
         assert!(is_forbidden(node, "/service/put-all", &record));
         assert!(is_forbidden(node, "/service/put-all", "[]"));
+    }
+}
+
+#[test]
+fn only_a_crash_resets_the_connections_of_the_peers() {
+    let _lock = serial_lock();
+    let (mut fleet, client) = start_fleet(FleetConfig::new(3));
+    let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
+    let member = Impostor::member(&fleet, "n3", &status);
+    for (node, crashes) in [(0, false), (1, true)] {
+        let (reset, resets) = std::sync::mpsc::sync_channel(1);
+        let on_reset = move || reset.send(()).unwrap();
+        let mut connection = member.connect(fleet.raft_address(node), on_reset).unwrap();
+        assert_eq!(member.post_on(&mut connection, "/detector/probe", "null").unwrap().status, 200);
+        if crashes {
+            fleet.kill(node).unwrap();
+        } else {
+            assert!(fleet.stop(node, TIMEOUT).unwrap());
+        }
+        let expected = if crashes { Ok(()) } else { Err(RecvTimeoutError::Disconnected) };
+        assert_eq!(resets.recv_timeout(TIMEOUT), expected);
     }
 }
 

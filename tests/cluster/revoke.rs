@@ -269,7 +269,9 @@ fn revoke(mode: Mode) {
     let rt = RaftRt::new(runtime.handle().clone());
     let addresses = KEPT.map(|index| format!("127.0.0.1:{}", site.cluster.nodes[index].raft_port));
     let connect = |address: &String, auth: &PeerAuth| {
-        runtime.block_on(dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, auth)).ok()
+        runtime
+            .block_on(dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, auth, || {}))
+            .ok()
     };
     // The thief keeps connections busy, so that they never time out.
     let thieves = addresses.each_ref().map(|address| {

@@ -31,7 +31,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["observe"],
             &["store", "view", "watermark_key"],
             &["ledger", "peer"],
-            &["state"],
+            &["peer_status", "state"],
             &["detector", "solo"],
             &["raft"],
             &["bootstrap", "submit"],

@@ -180,6 +180,7 @@ def forged_messages(removed, victim_id):
     sender = {"raft_id": removed.raft_id, "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2"}
     future = 1 << 40
     checkpoint = {"raft_id": victim_id, "start": [future, 1], "term": future, "index": future}
+    handshake = {"from": sender, "yours": checkpoint}
     health = {"reaches": [], "disk_ok": True}
     vote = {"leader_id": {"term": future, "voted_for": removed.raft_id}, "committed": False}
     record = {
@@ -188,8 +189,8 @@ def forged_messages(removed, victim_id):
     }
     erasure = {"method": "erasure", "erasure": {"recipients": [secrets.token_hex(8)], "titles": []}}
     return [
-        ("/raft/check", [{"from": sender, "yours": checkpoint}, health, ""]),
-        ("/raft/vote", {"vote": vote, "last_log_id": None, "leadership_transfer": True}),
+        ("/raft/check", {"handshake": handshake, "report": health, "wants_status": False}),
+        ("/raft/vote", {"vote": vote, "last_log_id": None}),
         ("/service/propose", [{"op": "add_watermark_key", "key": secrets.token_hex(32)}]),
         ("/service/put-all", [{**record, **erasure}]),
         ("/service/put-all", [{**record, "node": "n1"}]),

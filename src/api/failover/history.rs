@@ -50,7 +50,8 @@ pub enum Fact {
     /// The node has applied an entry of the term, and all that were committed when it learned of that
     /// entry. On the leader, this is the first commit.
     CaughtUp,
-    /// An injected fault begins on this node, or on a peer that has announced its exit.
+    /// An injected fault begins on this node, or on a peer that has announced its exit. A peer's fault has
+    /// the time at which the response to that announcement arrives.
     Fault { node: NodeName, action: FaultAction },
     /// The term's leader has transferred its leadership, as an operator had requested.
     RequestedTransfer {

@@ -9,13 +9,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use stegcluster_api::failover::Fact;
-use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_api::limits::PEER_IDLE_TIMEOUT;
+use stegcluster_api::ident::Term;
 use stegcluster_config::Timings;
 use stegcluster_platform::clock::{self, Instant};
 use tokio::sync::{Notify, mpsc, watch};
@@ -43,8 +41,8 @@ const FAST_REFUSALS_MAX: u32 = 12;
 /// connections only briefly, so the leader is probably alive but at its connection limit.
 const FAST_RESETS_MAX: u32 = 100;
 /// A crash is confirmed with this many more dials than it needs refusals, because TCP resends a lost
-/// connection request only after a second.
-const SPARE_DIALS: usize = 2;
+/// connection request only after a second. More would delay the refusals for the other followers.
+const SPARE_DIALS: usize = 1;
 /// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
 const OPEN_TIMEOUT_FACTOR: u32 = 10;
 /// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
@@ -157,36 +155,6 @@ async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
         () = run_watch(ctx, leader, &events, &signals) => {}
         () = probe(ctx, leader, &events, &signals) => {}
         () = process_events => {}
-        () = keep_connected(ctx, leader.raft_id) => {}
-    }
-}
-
-/// Keeps connections to the other followers open, so that an election needs no handshakes.
-async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
-    let retry = Duration::from_millis(ctx.timings.heartbeat_interval_ms);
-    let timeout = Duration::from_millis(ctx.timings.suspicion_poll_ms);
-    let mut connected = false;
-    loop {
-        // A peer closes connections that are idle for `PEER_IDLE_TIMEOUT`.
-        tokio::time::sleep(if connected { PEER_IDLE_TIMEOUT / 2 } else { retry }).await;
-        // An election is about to need these connections.
-        if ctx.suspicion.liveness() != Liveness::Alive {
-            connected = false;
-            continue;
-        }
-        let view = ctx.views.borrow().clone();
-        connected = true;
-        for member in &view.members {
-            if member.raft_id == leader || Some(member.raft_id) == view.me {
-                continue;
-            }
-            let lanes = [Lane::Vote, Lane::Hedge, Lane::Entries, Lane::Heartbeat, Lane::Service];
-            let probes = lanes.map(|lane| async move {
-                let link = ctx.links.to_member(member.raft_id, &member.raft_addr, lane);
-                link.call::<_, ()>(PROBE, &(), timeout).await
-            });
-            connected &= try_join_all(probes).await.is_ok();
-        }
     }
 }
 
@@ -253,12 +221,14 @@ impl LeaderMonitor<'_> {
     /// Reports the failed probe or the refused connection of `event`.
     fn report(&self, event: Event, attempt: u32, cause: FailureKind) {
         let age_ms = |at: Instant| clock::millis(at.elapsed());
+        // The leader sent its last sign, or closed the connection, before this node saw that.
+        let one_way_ms = clock::millis(self.ctx.links.one_way_delay(&self.leader.raft_addr));
         let probe = Fact::FailedProbe {
             leader: self.leader.name.clone(),
             attempt,
             is_refused: cause != FailureKind::Silent,
             took_ms: if let Event::ProbeMissed { sent } = event { age_ms(sent) } else { 0.0 },
-            silent_ms: self.rules.failing_since(cause).map_or(0.0, age_ms),
+            silent_ms: self.rules.failing_since(cause).map_or(0.0, age_ms) + one_way_ms,
         };
         self.ctx.links.history().record(self.term, probe);
         let reason = match cause {
@@ -311,7 +281,7 @@ async fn run_watch(
         let result = tokio::select! {
             biased;
             Some(result) = attempts.next() => result,
-            () = tokio::time::sleep(reconnect_interval), if may_overlap => {
+            () = precise_sleep(reconnect_interval), if may_overlap => {
                 attempts.push(link.open_watch(WATCH, open_timeout));
                 continue;
             }
@@ -329,7 +299,11 @@ async fn run_watch(
                 if events.send(event).await.is_err() {
                     return;
                 }
-                read_keepalives(response.into_body(), &link, timings, signals).await;
+                tokio::select! {
+                    () = read_keepalives(response.into_body(), &link, timings, signals) => {}
+                    // After a crash, the reset of this connection may wait behind dozens of others.
+                    () = link.wait_for_reset() => {}
+                }
                 tracing::debug!(leader = %leader.name, "watch connection closed; probing");
                 Some(Event::WatchClosed { at: clock::now() })
             }
@@ -413,6 +387,30 @@ struct PendingProbe {
     deadline: Instant,
 }
 
+/// Why the next probe will be sent.
+#[derive(Clone, Copy)]
+enum ProbeCause {
+    /// It tests the path to a leader whose keepalives arrive.
+    Routine,
+    /// A keepalive is overdue.
+    FirstSilence,
+    /// The silence goes on.
+    FurtherSilence,
+}
+
+impl ProbeCause {
+    /// Returns after how many intervals of silence another probe follows this one, and the cause of that.
+    fn next(self) -> (f64, Self) {
+        match self {
+            Self::Routine => (FIRST_PROBE_INTERVALS, Self::FirstSilence),
+            Self::FirstSilence => {
+                (SECOND_PROBE_INTERVALS - FIRST_PROBE_INTERVALS, Self::FurtherSilence)
+            }
+            Self::FurtherSilence => (1.0, Self::FurtherSilence),
+        }
+    }
+}
+
 /// Probes the leader periodically, and less often while keepalives arrive. Also probes as soon as
 /// the keepalive stream closes, so that a live leader can respond before it is declared crashed.
 ///
@@ -437,8 +435,7 @@ async fn probe(
     let mut skipped = 0;
     let mut responded = true;
     let mut stall = StallDetector::default();
-    // True if the next probe is due only because keepalives are missing.
-    let mut is_postponed = false;
+    let mut cause = ProbeCause::FurtherSilence;
     let next_due = || clock::now() + timeouts().probe_interval.mul_f64(FIRST_PROBE_INTERVALS);
     loop {
         let due = pending.front().map_or(next_probe, |probe| next_probe.min(probe.deadline));
@@ -454,7 +451,7 @@ async fn probe(
                 let Ok(()) = response else { continue };
                 stall.on_acked(link);
                 next_probe = next_due();
-                is_postponed = true;
+                cause = ProbeCause::FirstSilence;
                 responded = true;
                 Some(Event::ProbeAcked { sent })
             }
@@ -464,8 +461,11 @@ async fn probe(
                 // Skip probes only while none has failed. A keepalive does not prove that this node's
                 // messages reach the leader.
                 if responded || (!pending.is_empty() && stall.silent_since.is_none()) {
-                    is_postponed = skipped < KEEPALIVES_PER_PROBE;
-                    next_probe = if is_postponed { next_due() } else { clock::now() };
+                    (next_probe, cause) = if skipped < KEEPALIVES_PER_PROBE {
+                        (next_due(), ProbeCause::FirstSilence)
+                    } else {
+                        (clock::now(), ProbeCause::Routine)
+                    };
                 }
                 Some(Event::Keepalive)
             }
@@ -493,10 +493,9 @@ async fn probe(
         let grace = lag.grace(clock::now());
         ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
         let Timeouts { probe_interval, probe_timeout, .. } = timeouts();
-        let intervals =
-            if is_postponed { SECOND_PROBE_INTERVALS - FIRST_PROBE_INTERVALS } else { 1.0 };
+        let (intervals, next_cause) = cause.next();
         next_probe = sent + probe_interval.mul_f64(intervals) + grace;
-        is_postponed = false;
+        cause = next_cause;
         let mut lifetime = probe_timeout * PROBE_LIFETIME + grace;
         if responded {
             // If the link has just become slow, this probe measures by how much.

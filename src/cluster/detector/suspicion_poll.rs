@@ -125,7 +125,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         .voters()
         .filter(|voter| voter.raft_id != me && voter.raft_id != leader)
         .map(|voter| {
-            let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
+            let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Raft);
             let request = &request;
             async move {
                 let message = ctx.links.history().begin(

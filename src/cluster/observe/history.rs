@@ -35,7 +35,12 @@ impl HistoryRecorder {
 
     /// Records that `fact` has just become true.
     pub fn record(&self, term: Term, fact: Fact) {
-        let at_ms = self.now_ms();
+        self.record_in(Duration::ZERO, term, fact);
+    }
+
+    /// Records that `fact` becomes true after `delay`.
+    pub fn record_in(&self, delay: Duration, term: Term, fact: Fact) {
+        let at_ms = self.now_ms() + millis(delay);
         let mut observations = self.observations.lock();
         if observations.len() == OBSERVATIONS_MAX {
             observations.pop_front();

@@ -102,7 +102,7 @@ metrics! {
     peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer responds and replicates.";
     start_time_seconds: Gauge::with_opts(), "Unix time at which this node started.";
     disk_free_bytes: IntGauge::with_opts(), "Space that the node may still use on the file system of its data directory.";
-    clock_skew_seconds: Gauge::with_opts(), "This node's clock minus the median of all nodes, or the size of its jump in the last hour.";
+    clock_skew_seconds: Gauge::with_opts(), "This node's clock minus the median of all nodes.";
     process_percent: GaugeVec::new(["resource"]), "Use of CPU and memory by this process.";
 }
 

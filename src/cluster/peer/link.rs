@@ -1,7 +1,8 @@
 //! Sends messages to other nodes. Begin with [`LinkPool::to`] and [`Link::call`].
 //!
-//! Each peer has several *lanes* with separate connections, so that a heartbeat or a vote never
-//! waits behind entries or a snapshot. `timeouts` adapts each timeout to the link.
+//! Each peer has a few *lanes* with separate connections. Concurrent requests on one lane get a
+//! connection each, but a new one takes two round trips. So the lanes keep other requests from taking the
+//! open connection that a vote, a write or a probe needs. `timeouts` adapts each timeout to the link.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,32 +26,30 @@ use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::rt::RaftRt;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, broadcast, oneshot, watch};
 
 use super::addresses::{Location, PeerAddresses};
 use super::body::{BudgetShare, read_body};
 use super::envelope::{self, LocalPeer};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
-use super::{PROBE, PeerError};
+use super::{CHECK, PROBE, PeerError};
 use crate::observe::history::HistoryRecorder;
 use crate::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 
-/// The purpose of a connection. Messages on the same lane may delay each other, but messages on
-/// different lanes never do.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    Entries,
-    Heartbeat,
-    Vote,
-    /// The second copy of a late request. It is often cancelled, which closes its connection.
-    Hedge,
-    Snapshot,
-    /// Forwarded writes and reads, bootstrap and status requests.
+    /// The steps of an election, which follow each other, and then the entries.
+    Raft,
+    /// Forwarded writes and reads, and bootstrap.
     Service,
+    /// Heartbeats, peer checks, the second copy of a late request, and whatever else is less urgent.
+    Background,
     Probe,
+    /// The leader's keepalives. It has no idle connection, so a dial shows whether the leader listens.
     Watch,
-    /// The periodic check between any two members.
-    Check,
+    /// A snapshot, whose packets get no priority on Wi-Fi.
+    Snapshot,
     /// The probe that measures the round-trip time after a timeout.
     Measurement,
     /// Admin requests. They bypass injected network faults, so that they can clear those faults.
@@ -59,7 +58,31 @@ pub enum Lane {
 
 /// An address, a lane, and the node that was expected there. An address may pass to another node.
 type PoolKey = (String, Lane, Option<NodeName>);
-type IdlePool = BTreeMap<PoolKey, Vec<Connection>>;
+type IdlePool = BTreeMap<PoolKey, LanePool>;
+
+/// A request may keep a lane's only connection for this long, before the lane counts as unconnected.
+const BUSY_MAX: Duration = Duration::from_secs(1);
+/// A connection that is not needed in reserve is closed once it has been idle for this long.
+/// Tuned on the drill, on the simulated hotspot.
+const SURPLUS_IDLE_MAX: Duration = Duration::from_millis(500);
+
+/// The most resets that wait for a reader. A crash causes one for each connection, and any of them is enough.
+const RESETS_MAX: usize = 16;
+
+/// The idle connections of one lane.
+#[derive(Default)]
+struct LanePool {
+    /// Each with the time when it became idle, the newest last.
+    connections: Vec<(Connection, Instant)>,
+    /// When the latest request began.
+    used_at: Option<Instant>,
+}
+
+impl LanePool {
+    fn is_connected(&self) -> bool {
+        self.connections.iter().any(|(connection, _)| !connection.sender.is_closed())
+    }
+}
 
 /// The connection pool for all peers. Cheap to clone.
 #[derive(Clone)]
@@ -72,6 +95,8 @@ pub struct LinkPool {
     idle: Arc<Mutex<IdlePool>>,
     /// Notified whenever a connection becomes idle.
     became_idle: Arc<Notify>,
+    /// The address of each peer that resets a connection.
+    resets: broadcast::Sender<String>,
     traffic: TrafficCounters,
     history: HistoryRecorder,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
@@ -110,6 +135,7 @@ impl LinkPool {
             addresses: PeerAddresses::default(),
             idle,
             became_idle: Arc::default(),
+            resets: broadcast::Sender::new(RESETS_MAX),
             versions: Arc::default(),
             round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
@@ -223,8 +249,9 @@ impl LinkPool {
 
     fn take_idle(&self, key: &PoolKey) -> Option<Connection> {
         let mut idle = self.idle.lock();
-        let connections = idle.get_mut(key)?;
-        std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
+        let connections = &mut idle.get_mut(key)?.connections;
+        std::iter::from_fn(|| Some(connections.pop()?.0))
+            .find(|connection| connection.is_ready_for(&key.0))
     }
 
     async fn wait_for_idle(&self, key: &PoolKey) -> Connection {
@@ -239,10 +266,10 @@ impl LinkPool {
 
     fn put_idle(&self, key: PoolKey, connection: Connection) {
         let mut idle = self.idle.lock();
-        let connections = idle.entry(key).or_default();
-        connections.retain(|connection| !connection.sender.is_closed());
+        let connections = &mut idle.entry(key).or_default().connections;
+        connections.retain(|(connection, _)| !connection.sender.is_closed());
         if connections.len() < PEER_IDLE_MAX {
-            connections.push(connection);
+            connections.push((connection, clock::now()));
             self.became_idle.notify_waiters();
         }
     }
@@ -267,7 +294,7 @@ impl Link {
     }
 
     /// Returns a link to the same peer on another lane.
-    pub(super) fn on_lane(&self, lane: Lane) -> Self {
+    pub fn on_lane(&self, lane: Lane) -> Self {
         Self { lane, ..self.clone() }
     }
 
@@ -275,16 +302,47 @@ impl Link {
         (self.addr.clone(), self.lane, self.name.clone())
     }
 
-    /// Returns TCP's maximum segment size on this link, if it has an idle connection.
-    pub fn segment_bytes(&self) -> Option<u32> {
-        let key = self.pool_key();
-        self.links.idle.lock().get(&key)?.last()?.segment_bytes
-    }
-
     /// Returns true if this link has an idle connection that the peer has not closed.
     pub fn is_connected(&self) -> bool {
+        self.links.idle.lock().get(&self.pool_key()).is_some_and(LanePool::is_connected)
+    }
+
+    /// Returns the time since the last request on this link, or [`Duration::MAX`] if it has no connection,
+    /// and that request is older than [`BUSY_MAX`].
+    pub fn unused_for(&self) -> Duration {
         let idle = self.links.idle.lock();
-        idle.get(&self.pool_key()).into_iter().flatten().any(|it| !it.sender.is_closed())
+        let Some(lane) = idle.get(&self.pool_key()) else { return Duration::MAX };
+        match lane.used_at.map(|at| at.elapsed()) {
+            Some(unused) if lane.is_connected() || unused < BUSY_MAX => unused,
+            Some(_) | None => Duration::MAX,
+        }
+    }
+
+    /// Waits until the peer resets any connection from this node, as it does when it crashes. Cancel-safe.
+    pub async fn wait_for_reset(&self) {
+        let mut resets = self.links.resets.subscribe();
+        // An error only means that older resets were missed, because `self` holds the sender.
+        while resets.recv().await.as_ref() != Ok(&self.addr) {}
+    }
+
+    /// Returns a function that ends [`Self::wait_for_reset`].
+    fn reset_reporter(&self) -> impl FnOnce() + use<> {
+        let resets = self.links.resets.clone();
+        let addr = self.addr.clone();
+        // Sending fails if nobody waits.
+        move || drop(resets.send(addr))
+    }
+
+    /// Closes the connections to this peer that have been idle for a while, except for one on each of the
+    /// lanes in `reserve`.
+    pub fn close_surplus(&self, reserve: &[Lane]) {
+        let mut idle = self.links.idle.lock();
+        for ((_, lane, _), pool) in idle.iter_mut().filter(|((addr, ..), _)| *addr == self.addr) {
+            let connections = &mut pool.connections;
+            let kept = if reserve.contains(lane) { connections.pop() } else { None };
+            connections.retain(|(_, since)| since.elapsed() < SURPLUS_IDLE_MAX);
+            connections.extend(kept);
+        }
     }
 
     /// Closes the idle connections to this peer, on all lanes.
@@ -342,7 +400,7 @@ impl Link {
         self.call_encoded(path, self.encode(body)?, timeout).await
     }
 
-    pub(crate) fn encode(&self, body: &(impl Serialize + ?Sized)) -> Result<Bytes, PeerError> {
+    pub(super) fn encode(&self, body: &(impl Serialize + ?Sized)) -> Result<Bytes, PeerError> {
         let json = serde_json::to_vec(body).map(Bytes::from);
         json.map_err(|error| self.malformed(format!("cannot serialize: {error}")))
     }
@@ -431,8 +489,7 @@ impl Link {
     pub(super) fn kind(&self, path: &str) -> RpcKind {
         match (self.lane, path) {
             (Lane::Probe, _) => RpcKind::Probe,
-            (_, PROBE) => RpcKind::Other,
-            (Lane::Heartbeat, _) => RpcKind::Heartbeat,
+            (Lane::Background, "/raft/append" | "/raft/follows") => RpcKind::Heartbeat,
             (Lane::Snapshot, _) => RpcKind::Snapshot,
             (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
             (_, "/raft/vote") => RpcKind::Vote,
@@ -492,12 +549,7 @@ impl Link {
             PeerAuth::Secret(keyring) => keyring.outgoing_key().kind == KeyKind::Cluster,
         };
         let key = self.pool_key();
-        // A new connection takes two round trips, so a busy one often becomes idle sooner.
-        let mut connection = tokio::select! {
-            biased;
-            connection = self.links.wait_for_idle(&key) => connection,
-            dialled = self.dial(key.clone(), is_reusable) => dialled?,
-        };
+        let mut connection = self.acquire(&key, is_reusable).await?;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() =
@@ -510,14 +562,15 @@ impl Link {
             envelope::put_checksum(headers, crc);
         }
         let sent = clock::now();
-        let mut response = connection
-            .sender
-            .send_request(request)
-            .await
-            .map_err(|error| self.unreachable(error))?;
+        let mut response = connection.sender.send_request(request).await.map_err(|error| {
+            if dial::is_reset(&error) {
+                self.reset_reporter()();
+            }
+            self.unreachable(error)
+        })?;
         self.apply_faults(TrafficFlow::In).await;
-        // The handlers of these lanes wait for nothing.
-        if matches!(self.lane, Lane::Probe | Lane::Check | Lane::Measurement) {
+        // These handlers wait for nothing.
+        if path == PROBE || path == CHECK {
             self.record_round_trip(sent);
         }
         if let Some(newest) = envelope::newest_format(response.headers()) {
@@ -527,6 +580,26 @@ impl Link {
         let pooled = PooledConnection { connection, is_reusable };
         response.extensions_mut().insert(pooled);
         Ok(response)
+    }
+
+    /// Returns an idle connection, or a new one if that is ready sooner.
+    async fn acquire(&self, key: &PoolKey, is_reusable: bool) -> Result<Connection, PeerError> {
+        let now = clock::now();
+        let previous = self.links.idle.lock().entry(key.clone()).or_default().used_at.replace(now);
+        let dial = async {
+            // A recent request returns its connection sooner than a new one opens, in two round trips.
+            let round_trip = self.links.round_trip(&self.addr).unwrap_or_default().smoothed;
+            let may_wait = matches!(self.lane, Lane::Service | Lane::Background);
+            if may_wait && previous.is_some_and(|at| now - at < round_trip * 2) {
+                tokio::time::sleep(round_trip * 2).await;
+            }
+            self.dial(key.clone(), is_reusable).await
+        };
+        tokio::select! {
+            biased;
+            connection = self.links.wait_for_idle(key) => Ok(connection),
+            dialled = dial => dialled,
+        }
     }
 
     pub(super) async fn apply_faults(&self, direction: TrafficFlow) {
@@ -564,7 +637,8 @@ impl Link {
             Lane::Snapshot => TrafficClass::BestEffort,
             _ => TrafficClass::Signalling,
         };
-        let dialled = dial::http(rt, &self.addr, class, timeout, trust).await;
+        let dialled =
+            dial::http(rt, &self.addr, class, timeout, trust, self.reset_reporter()).await;
         if matches!(dialled, Err(DialError::Timeout(_))) && self.lane != Lane::Measurement {
             self.measure_in_background();
         }
@@ -678,5 +752,31 @@ mod tests {
         let link = links.to(addr.clone(), Lane::Service);
         assert_eq!(link.call::<_, u64>("/double", &4, Duration::from_secs(60)).await.unwrap(), 8);
         assert_eq!(links.peer_version(&addr).unwrap().newest, stegcluster_api::ident::FORMAT);
+    }
+
+    #[tokio::test]
+    async fn only_a_lane_in_reserve_keeps_an_idle_connection() {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let mut routes = Routes::default();
+        let both = Arc::new(tokio::sync::Barrier::new(2));
+        routes.json("/meet", Access::Joiners, |_, (): ()| async move {
+            both.wait().await;
+            Ok(())
+        });
+        let (addr, _stop) =
+            testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let lanes = [Lane::Raft, Lane::Service].map(|lane| links.to(addr.clone(), lane));
+        for link in &lanes {
+            let meet = || link.call::<_, ()>("/meet", &(), Duration::from_secs(60));
+            tokio::try_join!(meet(), meet()).unwrap();
+        }
+        let idle_counts =
+            || lanes.each_ref().map(|link| links.idle.lock()[&link.pool_key()].connections.len());
+        assert_eq!(idle_counts(), [2, 2]);
+        tokio::time::pause();
+        tokio::time::advance(SURPLUS_IDLE_MAX).await;
+        lanes[0].close_surplus(&[Lane::Raft]);
+        assert_eq!(idle_counts(), [1, 0]);
     }
 }

@@ -24,6 +24,8 @@ use stegcluster_api::cluster::LinkFailure;
 /// The route that responds immediately, to show that the Raft runtime runs. The failure detector
 /// mounts it.
 pub const PROBE: &str = "/detector/probe";
+/// The route of the periodic poll between two members. `raft::peer_check` handles it.
+pub const CHECK: &str = "/raft/check";
 
 /// The round trips that are added to a timeout: the TCP handshake, our handshake, the request, and
 /// one retransmission.

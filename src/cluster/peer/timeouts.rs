@@ -23,6 +23,11 @@ impl LinkPool {
         self.round_trips.lock().get(addr)?.estimator.estimate(clock::now())
     }
 
+    /// Returns half of the usual round trip to the Raft address `addr`, or zero if nothing was measured yet.
+    pub fn one_way_delay(&self, addr: &str) -> Duration {
+        self.round_trip(addr).unwrap_or_default().smoothed / 2
+    }
+
     /// Returns the RTO of the slowest link.
     pub fn rto_max(&self) -> Duration {
         let now = clock::now();
@@ -111,7 +116,7 @@ impl Link {
         let round_trip = self.links.round_trip(self.addr()).unwrap_or_default().smoothed;
         let hedge = async {
             tokio::time::sleep(round_trip.mul_f64(HEDGE_ROUND_TRIPS).max(HEDGE_DELAY_MIN)).await;
-            self.on_lane(Lane::Hedge).call_encoded(path, json, timeout).await
+            self.on_lane(Lane::Background).call_encoded(path, json, timeout).await
         };
         tokio::select! {
             biased;
@@ -186,7 +191,7 @@ mod tests {
         let (addr, _stop) =
             testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
         let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
-        let link = links.to(addr, Lane::Vote);
+        let link = links.to(addr, Lane::Raft);
         let earlier: u32 = link.call_hedged("/count", &(), Duration::from_secs(60)).await.unwrap();
         assert_eq!(earlier, 1);
     }

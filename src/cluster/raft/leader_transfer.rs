@@ -162,7 +162,7 @@ impl Consensus {
         timeout: Duration,
     ) -> Vec<PolledVoter> {
         let requests = voters.filter(|voter| voter.raft_id != self.me()).map(|voter| async move {
-            let link = self.ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
+            let link = self.ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Raft);
             (voter.clone(), link.call::<_, VoterStatus>(VOTER_STATUS, &(), timeout).await)
         });
         futures_util::future::join_all(requests).await

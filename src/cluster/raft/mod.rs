@@ -51,7 +51,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::raft::WriteOption;
-pub use rpc::{ConsensusCell, mount};
+pub use rpc::{ConsensusCell, mount, mount_checks};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
@@ -68,6 +68,7 @@ use crate::observe::metrics::Metrics;
 use stegcluster_platform::sim::mutation::{self, Bug};
 use types::TypeConfig;
 
+use crate::detector::Suspicion;
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::discard_unfinished;
 use crate::ledger::membership::{IdStatus, MembershipTable};
@@ -75,6 +76,7 @@ use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::addresses::Location;
 use crate::peer::link::LinkPool;
+use crate::peer_status::PeerStatuses;
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::view::{LeaderView, Member};
 
@@ -118,6 +120,8 @@ pub struct RaftContext {
     /// Writes Raft's log and vote to `store`.
     pub writer: LogWriter,
     pub links: LinkPool,
+    pub statuses: PeerStatuses,
+    pub suspicion: Suspicion,
     pub metrics: Arc<Metrics>,
     /// The disk that `store` writes to.
     pub disk: Disk,

@@ -167,7 +167,7 @@ impl Consensus {
         // Omit the log id: the successor would wait for entries that it cannot receive. The
         // election still guarantees that the winner has all committed entries.
         let request = TransferLeaderRequest::<TypeConfig>::new(vote, raft_id.0, None);
-        let link = self.ctx.links.to_member(raft_id, raft_addr, Lane::Vote);
+        let link = self.ctx.links.to_member(raft_id, raft_addr, Lane::Raft);
         let response: Result<TransferLeaderResponse<TypeConfig>, _> =
             link.call(TRANSFER, &request, timeout).await;
         if let Err(cause) = response {

@@ -9,10 +9,10 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    VoteResponse,
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use stegcluster_api::failover::{MessageKind, Side};
@@ -30,15 +30,11 @@ use super::snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{
     LogId, MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
-    VoteMessage,
+    VoteRequest,
 };
 use crate::observe::history::HistoryRecorder;
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, Link, LinkPool};
-
-/// How long to wait before an unreachable peer is tried again. openraft's default, 200 ms to 1 s,
-/// would delay a returning node needlessly.
-const BACKOFF: Duration = Duration::from_millis(20);
 
 /// A follower has this many heartbeat intervals to store a batch of entries.
 const HEARTBEATS_PER_APPEND_TIMEOUT: u32 = 2;
@@ -69,7 +65,7 @@ impl Network {
             appends: to(lane),
             appender,
             voter_logs: self.voter_logs.clone(),
-            vote: to(Lane::Vote),
+            vote: to(Lane::Raft),
             snapshot: to(Lane::Snapshot),
             denials: self.denials.clone(),
             history: self.links.history().clone(),
@@ -83,11 +79,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
         let finder = MatchFinder::new(RaftId(target), self.log.clone(), self.voter_logs.clone());
-        self.client(target, node, Lane::Entries, Appender::Entries(Replicator::new(Some(finder))))
+        self.client(target, node, Lane::Raft, Appender::Entries(Replicator::new(Some(finder))))
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
-        self.client(target, node, Lane::Heartbeat, Appender::Heartbeats(Heartbeats::default()))
+        self.client(target, node, Lane::Background, Appender::Heartbeats(Heartbeats::default()))
     }
 }
 
@@ -116,13 +112,13 @@ impl RaftClient {
     async fn request_vote(
         &self,
         path: &'static str,
-        request: &VoteRequest<TypeConfig>,
+        request: &VoteRequest,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
         let link = self.vote.refreshed();
         let response = if self.rollback.is_verified(&self.name) {
             // TCP would resend a lost packet only after openraft's fixed timeout.
-            link.call_hedged(path, &VoteMessage::from(request.clone()), option.soft_ttl()).await
+            link.call_hedged(path, request, option.soft_ttl()).await
         } else {
             Err(PeerError::NotAsked { peer: link.addr().to_owned() })
         };
@@ -175,7 +171,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<TypeConfig>,
+        rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let term = rpc.vote.leader_id.term;
@@ -196,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 
     async fn pre_vote(
         &mut self,
-        rpc: VoteRequest<TypeConfig>,
+        rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response = self.request_vote(PRE_VOTE, &rpc, &option).await;
@@ -232,10 +228,6 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.vote.refreshed().call(TRANSFER, &request, option.soft_ttl()).await.map_err(rpc_error)
-    }
-
-    fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 

@@ -15,6 +15,8 @@ pub fn options(
     Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: timings.heartbeat_interval_ms,
+        // A follower that has acknowledged the last heartbeat, or entries since, is spared the next one.
+        heartbeat_min_interval: Some(timings.heartbeat_interval_ms * 3 / 2),
         election_timeout_min: timings.election_timeout_min_ms,
         election_timeout_max: timings.election_timeout_max_ms,
         // A returning node that cannot win an election must not raise the term.
@@ -27,6 +29,9 @@ pub fn options(
         // Tolerate a follower whose log shrinks. This happens when a virtual machine is restored
         // from a memory snapshot and responds before the rollback is detected.
         allow_log_reversion: Some(true),
+        // The pause before an unreachable peer is tried again. The default of up to a second would
+        // delay a returning node.
+        backoff: Some("20ms ...20ms".to_owned()),
         max_payload_entries: 1024,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every_entries),
         max_in_snapshot_log_to_keep: snapshots.keep_entries,

@@ -1,14 +1,14 @@
-//! The *peer check*: a request that each member sends to every other member, with or without a
-//! leader. Begin with [`Consensus::check_peers`].
+//! The *peer check*: the periodic poll that each member sends to every other member, with or without
+//! a leader. Begin with [`Consensus::check_peers`].
 //!
 //! Both sides announce their addresses, and compare checkpoints (`rollback`). A check that
 //! succeeds shows where the member is (`peer::addresses`); [`Consensus::locate`] searches for it.
 //! The first check after a disconnection also compares their ledgers (`divergence`).
-//! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
-//! that even an idle cluster detects an MTU black hole (RFC 2923). A check that would only repeat the
-//! previous one is sent less often.
+//! The request carries a [`HealthReport`] for `monitor`, and the response the member's status. The checks
+//! take turns on the lanes that an election needs, which keeps those connections open.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -17,35 +17,37 @@ use futures_util::stream::FuturesUnordered;
 use itertools::Itertools as _;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::split_addr;
+use stegcluster_api::cluster::{NodeStatus, split_addr};
 use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::limits::PEER_IDLE_TIMEOUT;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::own_address::is_foreign;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::Consensus;
 use super::divergence::LedgerPosition;
 use super::log_store::DurableState;
 use super::reads::read_raft_state;
 use super::rollback::Checkpoint;
 use super::types::position;
-use crate::peer::PeerError;
+use super::{Consensus, RaftContext};
+use crate::detector::Liveness;
 use crate::peer::addresses::{Arrival, PeerAnnouncement};
 use crate::peer::envelope::Envelope;
 use crate::peer::link::{Lane, Link};
 use crate::peer::routes::Rejection;
+use crate::peer::{CHECK, PeerError};
+use crate::peer_status::POLL_INTERVAL;
 use crate::view::{LeaderView, Member, ReplicationHealth};
 
-/// The route for a [`PeerCheckRequest`].
-pub const CHECK: &str = "/raft/check";
-
-/// A padded request fills one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
-const PADDED_BYTES_MIN: u32 = 1500;
-const PADDED_BYTES_MAX: u32 = 9216;
 /// The pause between two checks without news, unless the election timeout is shorter.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// A check that is due takes the lane that was unused for longest, if that is at least this long. Idle checks
+/// so visit each of three lanes every six seconds.
+const LANE_TURN: Duration = Duration::from_secs(3);
+/// A lane that was unused for this long makes a check due, before the peer closes its connection.
+const LANE_UNUSED_MAX: Duration = PEER_IDLE_TIMEOUT.saturating_sub(LANE_TURN);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the address that a member announces is tried alone. If it works, it is the one to use.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -61,7 +63,7 @@ pub struct Handshake {
     mine: Option<Checkpoint>,
     /// The receiver's last checkpoint, as stored by the sender.
     yours: Option<Checkpoint>,
-    /// Only in an unpadded check and its response.
+    /// Only in the first check after a disconnection, and in its response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ledger: Option<LedgerPosition>,
     /// The receiver's Raft id, if the sender knows that their ledgers have diverged.
@@ -76,26 +78,44 @@ pub struct Handshake {
 /// A member's report on its own health.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// The members that respond to the sender's periodic checks, which are padded to a full packet.
+    /// The members that respond to the sender's periodic checks.
     pub reaches: BTreeSet<RaftId>,
     pub disk_ok: bool,
     /// Set only if the sender is the leader.
     pub replication: Option<ReplicationHealth>,
 }
 
-/// The request body of a peer check. The string is padding, to detect MTU black holes.
-pub type PeerCheckRequest = (Handshake, HealthReport, String);
+/// The request body of a peer check.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CheckRequest {
+    handshake: Handshake,
+    report: HealthReport,
+    pub wants_status: bool,
+}
+
+/// The response to a [`CheckRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CheckResponse {
+    pub handshake: Handshake,
+    pub status: Option<NodeStatus>,
+}
+
+/// What a check asks for, besides the handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Query {
+    /// The position of the member's ledger.
+    Ledger,
+    Status,
+    Nothing,
+}
 
 /// The results of the checks with one member.
 #[derive(Debug, Default)]
 pub struct PeerState {
-    /// When the member last responded to a padded check. `None` if its process is gone.
+    /// When the member last responded to a periodic check. `None` if its process is gone.
     pub reached: Option<Instant>,
     /// When the first of the checks failed that the member has missed since its last response.
     pub missing_since: Option<Instant>,
-    /// The number of consecutive full-packet requests that timed out although a small one
-    /// succeeded. This indicates an MTU black hole.
-    pub large_lost: u32,
     /// The member's latest report, and when it arrived.
     pub report: Option<(Instant, HealthReport)>,
     /// The Raft addresses at which the member last reached the others.
@@ -115,15 +135,6 @@ pub(super) enum Search {
     Narrow,
     /// Also at those of the other members: machines swap their addresses.
     Wide,
-}
-
-/// Why the checks of a member have ended.
-enum Interruption {
-    /// Only small messages arrive.
-    LargeLost,
-    Failed(PeerError),
-    /// The member or this node may have moved.
-    NewAddress,
 }
 
 /// This node's health report, and the results of its periodic checks of the other members.
@@ -167,113 +178,137 @@ impl Consensus {
         let mut wide_search_at = clock::now();
         loop {
             let search = if clock::now() >= wide_search_at { Search::Wide } else { Search::Narrow };
-            let interruption = match self.unless_moved(member, self.locate(member, search)).await {
-                Ok(Ok(())) => match self.unless_moved(member, self.keep_checking(member)).await {
-                    Ok(interruption) | Err(interruption) => interruption,
-                },
-                Ok(Err(error)) => Interruption::Failed(error),
-                Err(interruption) => interruption,
-            };
-            if matches!(interruption, Interruption::NewAddress) {
+            // After a new address, begin again at once.
+            let Some(located) = self.unless_moved(member, self.locate(member, search)).await else {
                 continue;
-            }
+            };
+            let checking = async {
+                located?;
+                self.keep_checking(member).await
+            };
+            let Some(Err(error)) = self.unless_moved(member, checking).await else { continue };
             if search == Search::Wide {
                 wide_search_at = clock::now() + WIDE_SEARCH_INTERVAL;
             }
             self.checks.update(member.raft_id, |peer| {
                 peer.missing_since.get_or_insert_with(clock::now);
-                match interruption {
-                    Interruption::LargeLost => peer.large_lost += 1,
-                    Interruption::Failed(error) if !error.is_silence() => {
-                        peer.reached = None;
-                        peer.large_lost = 0;
-                    }
-                    Interruption::Failed(_) | Interruption::NewAddress => peer.large_lost = 0,
+                if !error.is_silence() {
+                    peer.reached = None;
                 }
             });
-            // Ignore the result: both the timeout and a new address are reasons to try again.
-            let _ = self.unless_moved(member, tokio::time::sleep(RETRY_INTERVAL)).await;
+            // Both the timeout and a new address are reasons to try again.
+            self.unless_moved(member, tokio::time::sleep(RETRY_INTERVAL)).await;
         }
     }
 
-    /// Runs `work`, unless this node moves first, or `member` turns up at a new address.
-    async fn unless_moved<T>(
-        &self,
-        member: &Member,
-        work: impl Future<Output = T>,
-    ) -> Result<T, Interruption> {
+    /// Runs `work`. Returns `None` if this node moves first, or if `member` turns up at a new address.
+    async fn unless_moved<T>(&self, member: &Member, work: impl Future<Output = T>) -> Option<T> {
         let addresses = self.links().addresses();
         let hints = || (addresses.own().raft_addr, self.latest_addrs(member));
         tokio::select! {
             biased;
-            () = addresses.wait_for_change(hints) => Err(Interruption::NewAddress),
-            result = work => Ok(result),
+            () = addresses.wait_for_change(hints) => None,
+            result = work => Some(result),
         }
     }
 
-    /// Sends padded checks to a member that was just located, until one fails.
-    async fn keep_checking(&self, member: &Member) -> Interruption {
-        let id = member.raft_id;
+    /// Sends checks to a member that was just located, until one fails.
+    async fn keep_checking(&self, member: &Member) -> Result<Infallible, PeerError> {
+        let background =
+            self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Background);
         let mut own = self.checks.own.subscribe();
-        let mut is_first = true;
+        let mut readers = self.ctx.statuses.readers.subscribe();
+        let mut link = background.clone();
+        let mut query = Query::Status;
         loop {
             own.mark_unchanged();
-            let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
-            let bytes_min =
-                link.segment_bytes().unwrap_or(0).clamp(PADDED_BYTES_MIN, PADDED_BYTES_MAX);
+            readers.mark_unchanged();
             let sent = self.handshake(&member.name, None);
-            match self.check(&link, member, bytes_min as usize).await {
-                Ok(()) => is_first = false,
-                Err(PeerError::Timeout { .. }) if is_first => return Interruption::LargeLost,
-                Err(error) => {
-                    // A network that has dropped this connection has probably dropped the others
-                    // too. An election must not be the first to find that out.
-                    if matches!(error, PeerError::Timeout { .. }) {
-                        link.close_idle();
-                    }
-                    return Interruption::Failed(error);
-                }
-            }
-            let now = Some(clock::now());
-            self.checks.update(id, |peer| {
-                peer.reached = now;
+            let result =
+                self.ctx.statuses.poll(&member.name, self.check(&link, member, query)).await;
+            // Whatever has broken this connection has probably broken the others too. An election must
+            // not be the first to find that out.
+            result.inspect_err(|_| link.close_idle())?;
+            self.checks.update(member.raft_id, |peer| {
+                peer.reached = Some(clock::now());
                 peer.missing_since = None;
-                peer.large_lost = 0;
             });
-            tokio::select! {
-                _ = own.changed() => {}
-                () = self.wait_for_next_check(&link, &member.name, &sent) => {}
+            let mut reserve = self.lanes_to(member).to_vec();
+            if self.view().leader == Some(member.raft_id) {
+                reserve.push(Lane::Probe);
             }
+            link.close_surplus(&reserve);
+            (link, query) = tokio::select! {
+                // A failover changes the report, and needs the other lanes at the same time.
+                _ = own.changed() => (background.clone(), Query::Status),
+                _ = readers.changed() => (background.clone(), Query::Status),
+                next = self.wait_for_next_check(&background, member, &sent) => next,
+            };
         }
     }
 
-    /// Waits for two heartbeat intervals, or for [`IDLE_INTERVAL`] while there is no news: this
-    /// node's handshake still equals `sent`, and the peer keeps its connection open. Cancel-safe.
-    async fn wait_for_next_check(&self, link: &Link, peer: &NodeName, sent: &Handshake) {
-        let timings = &self.ctx.timings;
+    /// Waits until a check is due, and returns its link and its query. That takes [`IDLE_INTERVAL`] while
+    /// there is no news: nobody reads the status, this node's handshake still equals `sent`, and the peer
+    /// keeps its connections open. Cancel-safe.
+    async fn wait_for_next_check(
+        &self,
+        background: &Link,
+        member: &Member,
+        sent: &Handshake,
+    ) -> (Link, Query) {
+        let RaftContext { timings, statuses, .. } = &*self.ctx;
         let interval = Duration::from_millis(timings.heartbeat_interval_ms * 2);
         let idle_until = clock::now()
             + IDLE_INTERVAL.min(Duration::from_millis(timings.election_timeout_max_ms));
+        let mut has_news = false;
         loop {
-            // A slow link gets fewer checks.
-            tokio::time::sleep(interval + link.rto()).await;
-            // On a leader, this also advances the checkpoint of the peer.
-            let has_news = !link.is_connected() || self.handshake(peer, None) != *sent;
-            if has_news || clock::now() >= idle_until {
-                return;
+            // An election needs the other lanes itself.
+            let is_electing = self.view().candidate.is_some()
+                || matches!(self.ctx.suspicion.liveness(), Liveness::Suspected | Liveness::Dead(_));
+            let lanes = if is_electing { &[Lane::Background] } else { self.lanes_to(member) };
+            let lanes = lanes.iter().map(|lane| background.on_lane(*lane));
+            let stalest = lanes.max_by_key(Link::unused_for).expect("there is a lane");
+            let unused = stalest.unused_for();
+            if has_news || unused >= LANE_UNUSED_MAX || clock::now() >= idle_until {
+                let link = if unused >= LANE_TURN { stalest } else { background.clone() };
+                let wants_status = has_news || statuses.is_outdated(&member.name);
+                return (link, if wants_status { Query::Status } else { Query::Nothing });
             }
+            // A slow link gets fewer checks.
+            let is_read = statuses.readers.is_active();
+            tokio::time::sleep(if is_read { POLL_INTERVAL } else { interval + background.rto() })
+                .await;
+            // On a leader, this also advances the checkpoint of the peer.
+            let has_changed = self.handshake(&member.name, None) != *sent;
+            has_news = is_read || has_changed || !background.is_connected();
         }
     }
 
-    /// Sends an unpadded check to each address at which `member` may be, until it responds at one.
+    /// Returns the lanes on which this node needs an open connection to `member`. Two followers must be
+    /// ready for an election. A leader needs no more than it uses, because its connections take time to close
+    /// when it crashes.
+    fn lanes_to(&self, member: &Member) -> &'static [Lane] {
+        let view = self.view();
+        if view.is_leader() {
+            &[Lane::Background]
+        } else if view.leader == Some(member.raft_id) {
+            &[Lane::Background, Lane::Service]
+        } else {
+            &[Lane::Background, Lane::Service, Lane::Raft]
+        }
+    }
+
+    /// Sends a check to each address at which `member` may be, until it responds at one.
     /// The address that it announces has a head start.
     ///
     /// # Errors
     /// The member responded nowhere. The error is the one at its announced address.
     pub(super) async fn locate(&self, member: &Member, search: Search) -> Result<(), PeerError> {
-        let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
-        let check_at =
-            async |addr: &str| self.check(&known.redirected(addr, &member.name), member, 0).await;
+        let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Background);
+        let check_at = async |addr: &str| {
+            let link = known.redirected(addr, &member.name);
+            self.check(&link, member, Query::Ledger).await.map(drop)
+        };
         let addrs = self.candidates(member, search);
         let (announced, others) = addrs.split_first().expect("a member has an address");
         let mut first = std::pin::pin!(check_at(announced));
@@ -336,17 +371,21 @@ impl Consensus {
         self.latest_addrs(member).into_iter().chain(hints).unique().collect()
     }
 
-    /// Sends one check, padded to `bytes_min` bytes.
-    async fn check(&self, link: &Link, member: &Member, bytes_min: usize) -> Result<(), PeerError> {
+    /// Sends one check. Returns the member's status, if it was asked for.
+    async fn check(
+        &self,
+        link: &Link,
+        member: &Member,
+        query: Query,
+    ) -> Result<Option<NodeStatus>, PeerError> {
         let peer = &member.name;
         let report = self.checks.own.borrow().clone();
-        let ledger = if bytes_min == 0 { self.ledger_position().await } else { None };
+        let ledger = if query == Query::Ledger { self.ledger_position().await } else { None };
         let handshake = self.handshake(peer, ledger);
-        let padding =
-            " ".repeat(bytes_min.saturating_sub(link.encode(&(&handshake, &report))?.len()));
-        let request: PeerCheckRequest = (handshake, report, padding);
+        let request = CheckRequest { handshake, report, wants_status: query == Query::Status };
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
-        let response: Handshake = link.call(CHECK, &request, timeout).await?;
+        let CheckResponse { handshake: response, status } =
+            link.call(CHECK, &request, timeout).await?;
         let claimed = response.from.raft_id;
         if claimed != member.raft_id {
             return Err(link.malformed(format!("{peer} responded as member {claimed}")));
@@ -355,7 +394,7 @@ impl Consensus {
         self.compare(peer, &response).await;
         self.accept_handshake(peer, &response, true).await;
         self.record_response(link, member, &response.from);
-        Ok(())
+        Ok(status)
     }
 
     /// Makes the address of `link` the one to which all messages for `member` go.
@@ -400,6 +439,15 @@ impl Consensus {
         self.checks.own.borrow().reaches.contains(&member)
     }
 
+    /// Returns true if the checks of the member `name` succeed, and so bring its status.
+    pub fn is_checking(&self, name: &NodeName) -> bool {
+        let view = self.view();
+        let Some(member) = view.members.iter().rfind(|it| it.name == *name) else { return false };
+        let peers = self.checks.peers.borrow();
+        let succeeds = |peer: &PeerState| peer.reached.is_some() && peer.missing_since.is_none();
+        peers.get(&member.raft_id).is_some_and(succeeds) && self.ctx.disk.failure().is_none()
+    }
+
     /// Returns true if `member` has responded to a check after `time`, and has not exited.
     pub fn has_reached_since(&self, member: RaftId, time: Instant) -> bool {
         self.checks.peers.borrow().get(&member).is_some_and(|peer| peer.reached > Some(time))
@@ -427,7 +475,7 @@ impl Consensus {
     pub(super) async fn handle_check(
         &self,
         envelope: &Envelope,
-        (handshake, report, _): PeerCheckRequest,
+        CheckRequest { handshake, report, .. }: CheckRequest,
     ) -> Result<Handshake, Rejection> {
         let view = self.view();
         let peer = &envelope.from;
@@ -442,6 +490,7 @@ impl Consensus {
             return Err(self.stop_as_outdated());
         }
         self.record_request(envelope, from)?;
+        self.ctx.statuses.record_request(peer);
         let ledger = self.compare(peer, &handshake).await;
         // Only the peer may be able to detect a divergence. Its next check has the result.
         let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
@@ -544,13 +593,5 @@ impl Consensus {
         if let Some(checkpoint) = handshake.mine {
             self.rollback.record(peer, checkpoint);
         }
-    }
-
-    /// Returns the members that receive this node's small messages, but not its large ones.
-    pub fn mtu_black_holes(&self) -> Vec<NodeName> {
-        let view = self.view();
-        let peers = self.checks.peers.borrow();
-        let lossy = peers.iter().filter(|(_, peer)| peer.large_lost >= 2);
-        lossy.filter_map(|(id, _)| Some(view.member(*id)?.name.clone())).collect()
     }
 }

@@ -79,7 +79,7 @@ enum FollowerState {
     /// It may reject the next batch. So a session begins with a unary RPC, whose connection survives
     /// a rejection.
     Unknown,
-    /// Its log matches up to this entry, which openraft's bisection approaches.
+    /// Its log matches up to this entry, which openraft's search approaches.
     Matched(KnownMatch),
     Accepting,
 }
@@ -465,7 +465,7 @@ mod tests {
         let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
         let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         links.traffic().set_names([(addr.clone(), "n2".parse().unwrap())].into());
-        let link = links.to(addr, Lane::Entries);
+        let link = links.to(addr, Lane::Raft);
         FakeFollower { link, links, unary_calls, messages, _stop: stop }
     }
 

@@ -1,8 +1,8 @@
 //! Defines the cluster's health, from the leader's replication progress. Does no I/O. Begin with
 //! [`ProgressTracker::evaluate`].
 //!
-//! A voter *replicates* while it acknowledges entries in time, its disk is healthy, and large
-//! messages pass between it and the leader. The fault tolerance is the number of replicating voters
+//! A voter *replicates* while it acknowledges entries in time, its disk is healthy, and peer
+//! checks pass between it and the leader. The fault tolerance is the number of replicating voters
 //! minus a majority. Only mutually connected voters count, because the leader itself may fail.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub struct VoterProgress {
     pub matched: Option<u64>,
     /// The voter acknowledged a recent heartbeat, and its disk works.
     pub responsive: bool,
-    /// The members that receive this voter's large messages.
+    /// The members that respond to this voter's peer checks.
     pub reaches: BTreeSet<RaftId>,
 }
 

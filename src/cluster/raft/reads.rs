@@ -69,7 +69,7 @@ impl ReadIndexWorker {
         let (ack_tx, mut ack_rx) = mpsc::channel(1);
         for voter in membership.voter_ids().filter(|voter| *voter != me.0) {
             let Some(node) = membership.get_node(&voter) else { continue };
-            let link = links.to_member(RaftId(voter), &node.raft_addr, Lane::Heartbeat);
+            let link = links.to_member(RaftId(voter), &node.raft_addr, Lane::Background);
             let lock = Arc::clone(locks.entry(voter).or_default());
             let ack_tx = ack_tx.clone();
             // Spawn each request, because cancelling it would close its connection.

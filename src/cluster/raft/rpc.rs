@@ -11,6 +11,7 @@ use openraft::entry::RaftEntry;
 use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
@@ -26,14 +27,15 @@ use tokio::sync::mpsc;
 
 use super::Consensus;
 use super::leader_transfer::VOTER_STATUS;
-use super::peer_check::CHECK;
+use super::peer_check::{CheckRequest, CheckResponse};
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::{FOLLOWS, read_raft_state};
 use super::types::{
-    AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,
+    AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteRequest,
     position,
 };
 use crate::detector::{LastContact, Suspicion};
+use crate::peer::CHECK;
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
 use crate::peer::routes::{Access, PeerResponse, Rejection, RequestBody, Routes, streamed};
@@ -91,9 +93,6 @@ pub fn mount(
         });
     }
     mount_votes(routes, cell, suspicion, events);
-    route(routes, CHECK, cell, |consensus, envelope, request| async move {
-        consensus.handle_check(&envelope, request).await
-    });
     route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
         check_sender(&consensus, &envelope.from, &leader)?;
         // Query the Raft task, because the metrics may have a stale vote.
@@ -110,6 +109,19 @@ pub fn mount(
                 .finish(true);
         }
         consensus.raft.handle_transfer_leader(request).await.map_err(Rejection::unavailable)
+    });
+}
+
+/// Mounts the handler for peer checks. `own_status` returns this node's status.
+pub fn mount_checks(
+    routes: &mut Routes,
+    cell: &ConsensusCell,
+    own_status: impl Fn() -> NodeStatus + Clone + Send + Sync + 'static,
+) {
+    route(routes, CHECK, cell, |consensus, envelope, request: CheckRequest| async move {
+        let wants_status = request.wants_status;
+        let handshake = consensus.handle_check(&envelope, request).await?;
+        Ok(CheckResponse { handshake, status: wants_status.then(own_status) })
     });
 }
 
@@ -156,8 +168,7 @@ fn mount_votes(
 ) {
     let suspicion = suspicion.clone();
     let events = events.clone();
-    route(routes, VOTE, cell, move |consensus, envelope, message: VoteMessage| async move {
-        let mut rpc = message.request;
+    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRequest| async move {
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
         // Ignore the old leader's lease only if this node's own detector considers this leader
         // dead in this term.
@@ -203,8 +214,7 @@ fn mount_votes(
         events.emit(Term(term), change);
         Ok(response)
     });
-    route(routes, PRE_VOTE, cell, |consensus, envelope, message: VoteMessage| async move {
-        let rpc = message.request;
+    route(routes, PRE_VOTE, cell, |consensus, envelope, rpc: VoteRequest| async move {
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
         consensus.raft.pre_vote(rpc).await.map_err(Rejection::unavailable)
     });

@@ -43,6 +43,8 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
         store,
         links,
+        statuses: Default::default(),
+        suspicion: Default::default(),
         metrics,
         disk: Disk::default(),
     };

@@ -64,7 +64,7 @@ async fn only_the_leader_can_transfer_leadership() {
 
     let sender = LocalPeer::new("n2".parse().unwrap());
     sender.join(consensus.cluster(), RaftId(2));
-    let link = LinkPool::new(rt, sender, FaultGate::default()).to(addr, Lane::Vote);
+    let link = LinkPool::new(rt, sender, FaultGate::default()).to(addr, Lane::Raft);
     let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(1, 1), 1, None);
     let response =
         link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(60)).await;

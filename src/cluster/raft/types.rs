@@ -1,7 +1,7 @@
 //! openraft's types, filled in with our commands, outcomes and members. Only `raft` uses them.
 
 use derive_more::Display;
-use openraft::raft::{AppendError, AppendResult, VoteRequest};
+use openraft::raft::{AppendError, AppendResult};
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{LogPosition, NodeName};
@@ -50,6 +50,7 @@ pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type Vote = openraft::Vote<LeaderId>;
 pub type Entry = openraft::Entry<CommittedLeaderId, openraft::EntryPayload<Command, Membership>>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 pub type Membership = openraft::Membership<u64, MemberNode>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
@@ -73,23 +74,6 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
             Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
             Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
-    }
-}
-
-/// A vote or pre-vote request, as it is sent.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct VoteMessage {
-    #[serde(flatten)]
-    pub request: VoteRequest<TypeConfig>,
-    /// True if the leader has asked for this election. No node reads this, but version 0.4.0
-    /// rejects a request without it.
-    #[serde(default)]
-    pub leadership_transfer: bool,
-}
-
-impl From<VoteRequest<TypeConfig>> for VoteMessage {
-    fn from(request: VoteRequest<TypeConfig>) -> Self {
-        Self { leadership_transfer: request.leadership_transfer_from.is_some(), request }
     }
 }
 

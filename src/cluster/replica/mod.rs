@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use stegcluster_api::admin::TransferReport;
-use stegcluster_api::cluster::NodeCondition;
+use stegcluster_api::cluster::{NodeCondition, NodeStatus};
 use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
 use stegcluster_config::ServeConfig;
@@ -41,6 +41,7 @@ use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::Routes;
+use crate::peer_status::PeerStatuses;
 use crate::raft::{self, Consensus, ConsensusCell, TransferError};
 use crate::state::{Dismissal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
@@ -56,6 +57,7 @@ pub struct Replica {
     pub config: Arc<ServeConfig>,
     pub rt: RaftRt,
     pub links: LinkPool,
+    pub statuses: PeerStatuses,
     pub consensus: ConsensusCell,
     pub members: Members,
     pub views: watch::Sender<Arc<LeaderView>>,
@@ -125,6 +127,7 @@ impl Replica {
         );
         Ok(Self {
             links,
+            statuses: PeerStatuses::default(),
             members: Members::new(&config, &consensus),
             consensus,
             views,
@@ -170,10 +173,15 @@ impl Replica {
         }
     }
 
-    /// Adds the peer routes.
-    pub fn mount(&self, routes: &mut Routes) {
+    /// Adds the peer routes. `own_status` returns this node's status, for the peer checks.
+    pub fn mount(
+        &self,
+        routes: &mut Routes,
+        own_status: impl Fn() -> NodeStatus + Clone + Send + Sync + 'static,
+    ) {
         let gate = self.links.faults();
         raft::mount(routes, &self.consensus, &self.contact, &self.suspicion, &self.events, gate);
+        raft::mount_checks(routes, &self.consensus, own_status);
         raft::mount_snapshots(routes, &self.consensus, &self.contact);
         let views = self.views.subscribe();
         let timings = &self.config.timings;
@@ -335,6 +343,8 @@ impl Replica {
                 store: Arc::clone(&self.store),
                 writer: self.writer.clone(),
                 links: self.links.clone(),
+                statuses: self.statuses.clone(),
+                suspicion: self.suspicion.clone(),
                 metrics: Arc::clone(&self.metrics),
                 disk: self.disk.clone(),
             },

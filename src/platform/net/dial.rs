@@ -1,6 +1,7 @@
 //! Opens single HTTP/1.1 connections with a deadline. There is no connection pool here. Begin with
 //! [`http()`].
 
+use std::error::Error as _;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -127,8 +128,6 @@ async fn connect_to(
 /// An HTTP/1.1 connection to a peer. It closes when it is dropped.
 pub struct Connection {
     pub sender: SendRequest<Body>,
-    /// TCP's maximum segment size, if known.
-    pub segment_bytes: Option<u32>,
     remote: SocketAddr,
 }
 
@@ -140,7 +139,7 @@ impl Connection {
 }
 
 /// Opens an HTTP/1.1 connection to a peer, after the handshake that `auth` requires. Connecting and
-/// the handshake may each take `timeout`.
+/// the handshake may each take `timeout`. `on_reset` runs if the peer resets the idle connection.
 ///
 /// # Errors
 /// See [`DialError`].
@@ -150,43 +149,47 @@ pub async fn http(
     class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
+    on_reset: impl FnOnce() + Send + 'static,
 ) -> Result<Connection, DialError> {
     // While the secret is being replaced, the peer may know only the old one.
     let fallback = match auth {
         PeerAuth::Secret(keyring) => keyring.fallback().map(PeerAuth::Secret),
         PeerAuth::Open => None,
     };
-    match (http_once(rt, addr, class, timeout, auth).await, fallback) {
+    let (stream, remote) = match (authenticate(addr, class, timeout, auth).await, fallback) {
         (Err(DialError::Untrusted(_)), Some(fallback)) => {
-            http_once(rt, addr, class, timeout, &fallback).await
+            authenticate(addr, class, timeout, &fallback).await?
         }
-        (result, _) => result,
-    }
-}
-
-async fn http_once(
-    rt: &RaftRt,
-    addr: &str,
-    class: TrafficClass,
-    timeout: Duration,
-    auth: &PeerAuth,
-) -> Result<Connection, DialError> {
-    let (stream, remote) = connect(addr, class, timeout).await?;
-    super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
-    #[cfg(not(feature = "simulation"))]
-    let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
-    #[cfg(feature = "simulation")]
-    let segment_bytes = None;
-    let pending = handshake::connect(stream, auth);
-    let result = tokio::time::timeout(timeout, pending).await;
-    let stream = result.map_err(|_| DialError::Timeout(timeout))??;
+        (result, _) => result?,
+    };
     let (sender, connection) = handshake(TokioIo::new(stream))
         .await
         .map_err(|error| DialError::Other(io::Error::other(error)))?;
     rt.spawn_until_stop("peer connection", async move {
         if let Err(error) = connection.await {
             tracing::trace!(cause = %error, "peer connection ended");
+            if is_reset(&error) {
+                on_reset();
+            }
         }
     });
-    Ok(Connection { sender, segment_bytes, remote })
+    Ok(Connection { sender, remote })
+}
+
+/// Returns true if the peer has reset the connection, as it does when it crashes.
+pub fn is_reset(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionReset)
+}
+
+async fn authenticate(
+    addr: &str,
+    class: TrafficClass,
+    timeout: Duration,
+    auth: &PeerAuth,
+) -> Result<(handshake::Stream, SocketAddr), DialError> {
+    let (stream, remote) = connect(addr, class, timeout).await?;
+    super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
+    let result = tokio::time::timeout(timeout, handshake::connect(stream, auth)).await;
+    Ok((result.map_err(|_| DialError::Timeout(timeout))??, remote))
 }

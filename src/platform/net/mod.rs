@@ -110,9 +110,11 @@ fn hint(error: &io::Error) -> String {
 /// data may stay unacknowledged (RFC 5482).
 #[cfg(not(feature = "simulation"))]
 fn limit_silence(stream: &TcpStream, silence_max: Duration) -> io::Result<()> {
-    let interval = silence_max / (TCP_KEEPALIVES_MAX + 1);
+    // The first keepalive comes late, because a peer check soon uses each connection that is needed.
+    let idle = silence_max * 3 / 5;
+    let interval = (silence_max - idle) / TCP_KEEPALIVES_MAX;
     let keepalive = socket2::TcpKeepalive::new()
-        .with_time(interval)
+        .with_time(idle)
         .with_interval(interval)
         .with_retries(TCP_KEEPALIVES_MAX);
     let socket = socket2::SockRef::from(stream);
@@ -124,6 +126,19 @@ fn limit_silence(stream: &TcpStream, silence_max: Duration) -> io::Result<()> {
 /// The simulated network has no TCP keepalives.
 #[cfg(feature = "simulation")]
 fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> {
+    Ok(())
+}
+
+/// Chooses whether closing `stream` resets its connection. A reset is one packet, but discards the data that
+/// the other end has not acknowledged. An orderly close takes four packets.
+#[cfg(not(feature = "simulation"))]
+fn reset_on_close(stream: &TcpStream, resets: bool) -> io::Result<()> {
+    socket2::SockRef::from(stream).set_linger(resets.then_some(Duration::ZERO))
+}
+
+/// Unused in simulations, where nodes need no handshake.
+#[cfg(feature = "simulation")]
+fn reset_on_close(_stream: &TcpStream, _resets: bool) -> io::Result<()> {
     Ok(())
 }
 

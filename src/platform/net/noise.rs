@@ -4,6 +4,9 @@
 //! The client sends a type byte, the id of its invitation if it has one, and the first handshake
 //! message. The server responds with a status byte and the second message. Both sides then send
 //! frames: a 2-byte big-endian length, followed by ciphertext from [`NoiseCipher`].
+//!
+//! If the process crashes, the kernel resets each stream that was not shut down. On Wi-Fi, closing them all in
+//! order would delay the election.
 
 use std::io;
 use std::pin::Pin;
@@ -12,8 +15,8 @@ use std::task::{Context, Poll, ready};
 use stegcluster_api::limits::UNAUTHENTICATED_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
-use super::TcpStream;
 use super::revocable::RevocableStream;
+use super::{TcpStream, reset_on_close};
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
 use crate::auth::{InvitationId, KeyKind, Keyring};
 
@@ -94,6 +97,7 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
     let mut response = [0; NoiseHandshake::MESSAGE_BYTES];
     stream.read_exact(&mut response).await?;
     handshake.read_message(&response).map_err(HandshakeError::rejected)?;
+    reset_on_close(&stream, true)?;
     let stream = RevocableStream::new(stream, key.revoked);
     Ok(NoiseStream::new(stream, handshake.finish().map_err(HandshakeError::rejected)?))
 }
@@ -129,6 +133,7 @@ pub(super) async fn accept(
             }
         }));
     };
+    reset_on_close(&stream, true)?;
     let mut stream = RevocableStream::new(stream, revoked);
     let mut response = [ACCEPTED; 1 + NoiseHandshake::MESSAGE_BYTES];
     response[1..].copy_from_slice(&handshake.write_message());
@@ -249,6 +254,13 @@ impl NoiseStream {
     }
 }
 
+impl Drop for NoiseStream {
+    fn drop(&mut self) {
+        // This fails only if the connection has already ended.
+        let _ = reset_on_close(self.stream.get_ref(), false);
+    }
+}
+
 impl AsyncRead for NoiseStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -299,6 +311,7 @@ impl AsyncWrite for NoiseStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(context))?;
+        reset_on_close(self.stream.get_ref(), false)?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -19,6 +19,10 @@ impl<S: Unpin> RevocableStream<S> {
         Self { stream, revoked: Box::pin(revoked.cancelled_owned()) }
     }
 
+    pub(super) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     /// Returns the stream unless it is revoked. A later revocation wakes the task.
     fn checked(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut S>> {
         if self.revoked.as_mut().poll(context).is_ready() {

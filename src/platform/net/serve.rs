@@ -51,13 +51,14 @@ pub struct ServeLimits {
 impl ServeLimits {
     /// Returns the HTTP/1.1 settings. hyper follows RFC 9112, section 6.3: it rejects conflicting
     /// `Content-Length` values with 400, and prefers `Transfer-Encoding` to a length.
-    fn http(&self, key: KeyKind) -> http1::Builder {
+    fn http(&self, security: &PortSecurity, key: KeyKind) -> http1::Builder {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
             .header_read_timeout(self.idle_max)
             .max_header_size(limits::HEAD_BYTES_MAX)
             .max_headers(limits::HEADERS_MAX)
-            .max_buf_size(self.buffer_bytes);
+            .max_buf_size(self.buffer_bytes)
+            .auto_date_header(matches!(security, PortSecurity::Clients(_)));
         if key != KeyKind::Cluster {
             http.header_read_timeout(limits::UNAUTHENTICATED_READ_TIMEOUT).keep_alive(false);
         }
@@ -246,7 +247,10 @@ impl Port {
                 })
             })
         });
-        let connection = self.limits.http(conn.key).serve_connection(TokioIo::new(stream), service);
+        let connection = self
+            .limits
+            .http(&self.security, conn.key)
+            .serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             biased;

@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use http::header::{CONNECTION, HeaderValue};
 use itertools::Itertools as _;
 use rustix::process::{Signal, getpid, kill_process};
 use stegcluster_api::admin::{
@@ -114,6 +115,8 @@ pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
         };
         let mut response = json_response(&result)?;
         if let Ok(AdminOutcome { write_guard: Some(guard), .. }) = result {
+            // The fault would reset an open connection, and a lost packet would not be sent again.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             response.extensions_mut().insert(guard);
         }
         Ok(response)

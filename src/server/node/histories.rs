@@ -40,7 +40,12 @@ struct FaultNotice {
 pub fn record_fault(replica: &Replica, node: NodeName, action: FaultAction, term: Term) {
     // A frozen peer keeps its history, and only that one says when the freeze ends.
     if node == replica.config.id || action != FaultAction::Freeze {
-        replica.links.history().record(term, Fact::Fault { node: node.clone(), action });
+        // A peer fails when the response to its notice arrives.
+        let view = replica.views.borrow();
+        let peer = view.members.iter().rfind(|member| member.name == node);
+        let delay =
+            peer.map(|peer| replica.links.one_way_delay(&peer.raft_addr)).unwrap_or_default();
+        replica.links.history().record_in(delay, term, Fact::Fault { node: node.clone(), action });
     }
     replica.emit(EventKind::Fault { node, action: action.to_string() });
 }
@@ -51,7 +56,7 @@ pub async fn announce_fault(replica: &Replica, action: FaultAction) {
     let view = Arc::clone(&replica.views.borrow());
     let mut calls = FuturesUnordered::new();
     for peer in view.members.iter().filter(|member| member.name != replica.config.id) {
-        let link = replica.links.to_member(peer.raft_id, &peer.raft_addr, Lane::Service);
+        let link = replica.links.to_member(peer.raft_id, &peer.raft_addr, Lane::Background);
         let notice = FaultNotice { action, term: view.term };
         calls.push(async move { link.call::<_, ()>(FAULT_NOTICE, &notice, TIMEOUT).await });
     }

@@ -4,15 +4,14 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
-use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
+use stegcluster_cluster::peer_status::PeerMap;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::join::join_value;
 use stegcluster_config::{Entry, ServeConfig};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::own_address::is_wsl2;
 
-use super::clock_error::{ClockReading, ClockWatch};
 use super::setup::{self, Surroundings, own_contacts};
 
 /// The interval between two checks.
@@ -22,10 +21,12 @@ pub const SETUP_WARNING: &str = "setup";
 /// The subject of the warning that this machine lacks its address in the node list.
 pub const WRONG_ADDRESS_WARNING: &str = "listed address";
 
+/// A peer's clock counts for this long after its last status.
+const CLOCK_AGE_MAX: Duration = Duration::from_secs(10);
+
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
 pub struct MachineWatch {
-    clock: ClockWatch,
     clock_error_ms: i64,
     /// See [`Surroundings`].
     is_behind_wsl: bool,
@@ -35,18 +36,7 @@ impl MachineWatch {
     /// Starts watching the machine of the node with this `config`.
     pub fn new(config: &ServeConfig) -> Self {
         let expects_peers = config.has_raft_port() && !config.raft_listen.ip().is_loopback();
-        Self {
-            clock: ClockWatch::new(ClockReading::now()),
-            clock_error_ms: 0,
-            is_behind_wsl: expects_peers && is_wsl2(),
-        }
-    }
-
-    /// Records the clock of `peer`, whose `status` has just arrived after `rtt`.
-    pub fn record_peer(&mut self, peer: &NodeName, status: &NodeStatus, rtt: Duration) {
-        if let Some(time_ms) = status.time_ms {
-            self.clock.record(peer, time_ms, rtt, ClockReading::now());
-        }
+        Self { clock_error_ms: 0, is_behind_wsl: expects_peers && is_wsl2() }
     }
 
     /// Repeats the checks without blocking, and updates the clock's metric and the warnings.
@@ -75,7 +65,7 @@ impl MachineWatch {
         };
         replica.warnings.update(WRONG_ADDRESS_WARNING, wrong_address);
         replica.warnings.update_if_lasting(SETUP_WARNING, diagnosis);
-        self.clock_error_ms = self.clock.check(ClockReading::now());
+        self.clock_error_ms = clock_error_ms(&replica.statuses.all());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
         replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));
         was_wrong || self.is_clock_wrong()
@@ -89,5 +79,46 @@ impl MachineWatch {
     pub fn describe(&self, status: &mut NodeStatus) {
         status.time_ms = Some(clock::unix_ms());
         status.clock_error_ms = self.clock_error_ms;
+    }
+}
+
+/// Returns this machine's clock minus the median of all nodes' clocks, in milliseconds. Of two medians, the
+/// more distant one counts: if two nodes disagree, either may be wrong.
+fn clock_error_ms(peers: &PeerMap) -> i64 {
+    let is_recent = |at: clock::Instant| at.elapsed() < CLOCK_AGE_MAX;
+    let recent = peers.values().filter(|peer| peer.received_at.is_some_and(is_recent));
+    let mut all: Vec<i64> = recent.filter_map(|peer| peer.clock_ahead_ms).chain([0]).collect();
+    all.sort_unstable();
+    let medians = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+    std::cmp::max_by_key(medians.0, medians.1, |ms| ms.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_cluster::peer_status::PeerStatus;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_clock_that_differs_from_the_responding_majority_is_wrong() {
+        const YEAR_MS: i64 = 365 * 86_400_000;
+        for (ahead_ms, expected) in [
+            (&[][..], 0),
+            (&[YEAR_MS, YEAR_MS], YEAR_MS),
+            (&[-YEAR_MS, -YEAR_MS, -YEAR_MS, 0], -YEAR_MS),
+            (&[0, -YEAR_MS], 0),
+            (&[-YEAR_MS], -YEAR_MS),
+        ] {
+            let mut peers = PeerMap::new();
+            for (index, ms) in ahead_ms.iter().enumerate() {
+                let received_at = Some(clock::now());
+                let peer =
+                    PeerStatus { received_at, clock_ahead_ms: Some(*ms), ..PeerStatus::default() };
+                peers.insert(format!("n{index}").parse().unwrap(), peer);
+            }
+            assert_eq!(clock_error_ms(&peers), expected, "{ahead_ms:?}");
+            tokio::time::advance(CLOCK_AGE_MAX).await;
+            assert_eq!(clock_error_ms(&peers), 0);
+        }
     }
 }

@@ -2,7 +2,6 @@
 //! Begin with [`serve`].
 
 mod admin;
-mod clock_error;
 mod histories;
 mod indexing;
 mod links;
@@ -369,7 +368,6 @@ impl Node {
         replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
-        replica.mount(&mut routes);
         admin::mount(&mut routes, &replica, &operator);
         publisher.mount(&mut routes);
         replica.rt.spawn_until_stop("status", publisher.clone().publish());

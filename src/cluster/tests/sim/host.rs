@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
+use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, RecordId};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::bootstrap;
@@ -473,7 +474,8 @@ impl NodeTask {
         let disk = Arc::clone(&self.store);
         let replica = Replica::open(&self.config, rt, self.store, datadir, NodeContext::default())?;
         let mut routes = Routes::default();
-        replica.mount(&mut routes);
+        let status = NodeStatus { id: self.config.id.clone(), ..NodeStatus::default() };
+        replica.mount(&mut routes, move || status.clone());
         let stop = CancellationToken::new();
         {
             let mut process = self.process.lock().unwrap();

@@ -279,7 +279,7 @@ fn idle_node_checks_its_peers_rarely_but_soon_notices_a_crash() {
         let mut traffic = replica.links.traffic().watch();
         sim::advance(Duration::from_secs(IDLE_S)).await;
         for sent in traffic.take_deltas() {
-            let count_max = if sent.kind == RpcKind::Heartbeat { IDLE_S * 4 } else { IDLE_S / 2 };
+            let count_max = if sent.kind == RpcKind::Heartbeat { IDLE_S * 2 } else { IDLE_S / 2 };
             ensure(&cluster, sent.count <= count_max + 1, || format!("in {IDLE_S} s: {sent:?}"));
         }
         Fault::Kill((leader + 1) % 3).begin(&cluster).await;

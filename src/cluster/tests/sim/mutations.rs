@@ -9,7 +9,7 @@ use stegcluster_platform::sim::mutation::Bug;
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;
-use crate::properties::liveness;
+use crate::properties::{liveness, tolerance};
 use crate::run::{RunOptions, RunResult, run, scenario};
 use crate::schedule::FaultMix;
 
@@ -161,7 +161,20 @@ fn a_second_cluster_is_caught() {
     assert_caught_in_scenario(Bug::FormByMajority, &["two clusters"], start_two_majorities_in_turn);
 }
 
+/// Cuts the link between the two followers, and checks what the cluster then claims to survive. Random
+/// schedules rarely keep such a fault for long enough.
+async fn separate_the_followers(_seed: u64) -> (Arc<Cluster>, Duration) {
+    let cluster = Arc::new(Cluster::new(&[None; 3], SnapshotConfig::default()));
+    cluster.hosts.iter().for_each(|host| host.start());
+    if liveness::await_healthy(&cluster).await.is_some() {
+        let leader = cluster.leader().unwrap();
+        Fault::BlockBoth((leader + 1) % 3, (leader + 2) % 3).begin(&cluster).await;
+        tolerance::check(&cluster).await;
+    }
+    (cluster, Duration::ZERO)
+}
+
 #[test]
 fn health_that_comes_from_heartbeats_is_caught() {
-    assert_caught(Bug::HealthFromHeartbeats, FaultMix::Partitions, &["can lose"]);
+    assert_caught_in_scenario(Bug::HealthFromHeartbeats, &["can lose"], separate_the_followers);
 }

@@ -10,11 +10,12 @@ use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::observe::traffic::TrafficWatch;
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::clock::{self, Instant, millis};
+use stegcluster_platform::sim::net::LinkQuality;
 use stegcluster_platform::sim::{self, process};
 
 use crate::clients;
 use crate::cluster::Cluster;
-use crate::faults::Fault;
+use crate::faults::{Fault, quality};
 use crate::host::Host;
 use crate::scenarios::with_seeds;
 
@@ -270,4 +271,25 @@ fn timeline_of_each_fault_is_true_although_the_clocks_differ_by_hours() {
             });
         }
     }
+}
+
+#[test]
+fn timeline_begins_at_the_crash_and_not_when_the_followers_learn_of_it() {
+    const ONE_WAY_MS: u64 = 40;
+    with_seeds(3, 3, |cluster, _| async move {
+        let delay_ms = (ONE_WAY_MS, ONE_WAY_MS);
+        quality(&cluster, LinkQuality { delay_ms, ..LinkQuality::default() });
+        sim::advance(Duration::from_secs(20)).await;
+        let leader = cluster.leader().unwrap();
+        let old_term = view(&cluster.hosts[leader]).unwrap().term;
+        let began = clock::now();
+        let fault = Fault::Kill(leader);
+        fault.begin(&cluster).await;
+        let truth = watch(&cluster, &fault, leader, old_term, began).await;
+        let timeline = Timeline::of_election(truth.term, &histories(&cluster, began, 0.0));
+        let elected_ms = timeline.unwrap().times.elected_ms.unwrap();
+        // The followers only estimate the delay.
+        let tolerance_ms = TOLERANCE_MS + ONE_WAY_MS as f64 / 20.0;
+        assert!((elected_ms - truth.elected_ms).abs() <= tolerance_ms, "{elected_ms}: {truth:?}");
+    });
 }

@@ -1,15 +1,14 @@
-//! This node's view of the cluster status. It polls its peers several times a second while the
-//! status is being read, and rarely otherwise. Begin with [`StatusPublisher::publish`].
+//! This node's view of the cluster status. The peer checks bring the status of the members, and this module
+//! polls the other nodes. Begin with [`StatusPublisher::publish`].
 
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
@@ -17,6 +16,7 @@ use stegcluster_cluster::observe::events::{EventKind, SequencedEvent};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
+use stegcluster_cluster::peer_status::{POLL_INTERVAL, POLL_INTERVAL_IDLE, PeerMap, PeerStatus};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::activity::ActivityFlag;
@@ -32,20 +32,11 @@ use crate::http::PauseGate;
 use crate::service::RequestStats;
 
 const DIVERGED_WARNING: &str = "diverged";
-const MTU_WARNING: &str = "mtu";
 const STATUS: &str = "/node/status";
 /// The route for the status of a node that peers cannot poll, because it exits.
 const LAST_STATUS: &str = "/node/last-status";
 /// Timeout for sending the final status. It is short, because it delays the failover.
 const LAST_STATUS_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long fast polling continues after the status was last read.
-const READER_WINDOW: Duration = Duration::from_secs(3);
-/// The fast poll interval: used while the status is being read, a peer is unresponsive, or there is
-/// no leader.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The poll interval while the log grows, but nobody reads the status.
-const POLL_INTERVAL_WRITING: Duration = Duration::from_secs(1);
-const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(3);
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
 /// A peer that does not respond for this long is shown as unhealthy.
 const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
@@ -59,25 +50,6 @@ const STALL_MIN: Duration = Duration::from_millis(1500);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
-
-/// The latest poll results for one peer.
-#[derive(Debug, Clone, Default)]
-struct PeerStatus {
-    status: Option<NodeStatus>,
-    received_at: Option<clock::Instant>,
-    /// When the oldest outstanding request was sent.
-    pending_since: Option<clock::Instant>,
-    /// Round-trip time of the last successful request.
-    rtt: Option<Duration>,
-    /// Why the last request failed.
-    last_error: Option<PeerError>,
-    /// When the peer last polled this node, while it did not respond itself.
-    polled_us_at: Option<clock::Instant>,
-    /// The failure detector declared the peer dead, and it has not responded since.
-    dead: bool,
-}
-
-type PeerMap = BTreeMap<NodeName, PeerStatus>;
 
 /// The current leader, and when this node first saw it.
 #[derive(Debug, Clone, Copy)]
@@ -95,15 +67,12 @@ pub struct StatusPublisher {
     stats: RequestStats,
     pause: PauseGate,
     credentials: NodeCredentials,
-    /// Tracks recent reads of the status.
-    readers: ActivityFlag,
     /// Active while the published status is current.
     pub refreshes: ActivityFlag,
     /// True while this node is a member that has caught up.
     pub is_caught_up: Arc<AtomicBool>,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
-    peers: Arc<Mutex<PeerMap>>,
     published: watch::Sender<Arc<ClusterStatus>>,
     machine: Arc<Mutex<MachineWatch>>,
 }
@@ -122,12 +91,10 @@ impl StatusPublisher {
             stats,
             pause,
             credentials,
-            readers: ActivityFlag::new(READER_WINDOW),
             refreshes: ActivityFlag::new(STATUS_AGE_MAX),
             is_caught_up: Arc::default(),
             started: clock::now(),
             tenure: Arc::default(),
-            peers: Arc::default(),
             published: watch::Sender::default(),
         };
         let own = publisher.own_status();
@@ -138,24 +105,22 @@ impl StatusPublisher {
 
     /// Returns a channel with the latest status, and an [`ActivityFlag`] to notify on each read.
     pub fn subscribe(&self) -> (watch::Receiver<Arc<ClusterStatus>>, ActivityFlag) {
-        (self.published.subscribe(), self.readers.clone())
+        (self.published.subscribe(), self.replica.statuses.readers.clone())
     }
 
-    /// Adds the routes that serve this node's status and receive a peer's final status.
+    /// Adds the replica's routes, and those that serve this node's status and receive a peer's final status.
     pub fn mount(&self, routes: &mut Routes) {
         let publisher = self.clone();
+        self.replica.mount(routes, move || publisher.own_status());
+        let publisher = self.clone();
         routes.json(STATUS, Access::Joiners, move |envelope, (): ()| {
-            if let Some(peer) = publisher.peers.lock().get_mut(&envelope.from)
-                && peer.last_error.is_some()
-            {
-                peer.polled_us_at = Some(clock::now());
-            }
+            publisher.replica.statuses.record_request(&envelope.from);
             let own = publisher.own_status();
             async move { Ok(own) }
         });
         let publisher = self.clone();
         routes.json(LAST_STATUS, Access::Members, move |envelope, last: NodeStatus| {
-            publisher.peers.lock().entry(envelope.from).or_default().status = Some(last);
+            publisher.replica.statuses.update(&envelope.from, |peer| peer.status = Some(last));
             async { Ok(()) }
         });
     }
@@ -164,25 +129,25 @@ impl StatusPublisher {
     pub async fn send_last_status(&self) {
         let own = self.own_status();
         let requests = self.peer_addrs().into_iter().map(|(name, (_, addr))| {
-            let link = self.replica.links.to_node(&name, addr, Lane::Service);
+            let link = self.replica.links.to_node(&name, addr, Lane::Background);
             let own = &own;
             async move { link.call::<_, ()>(LAST_STATUS, own, LAST_STATUS_TIMEOUT).await }
         });
         // Ignore errors: a node that misses the message still notices that this one is gone.
-        futures_util::future::join_all(requests).await;
+        join_all(requests).await;
     }
 
     /// Publishes a status after each poll, and whenever the leader, the detector's verdict, or
     /// this node's state or condition changes. Runs until the node stops.
     pub async fn publish(self) {
-        let (responded, responses) = watch::channel(());
+        let (updated, updates) = watch::channel(());
         // Run concurrently, so that an unresponsive peer does not delay a leader update.
         tokio::select! {
-            () = self.poll_peers(&responded) => {}
+            () = self.poll_unchecked_peers() => {}
             () = self.sample_usage() => {}
-            () = self.watch_machine(&responded) => {}
-            () = refresh_status(&self.replica, &responded, &self.refreshes) => {}
-            () = self.publish_changes(responses) => {}
+            () = self.watch_machine(&updated) => {}
+            () = refresh_status(&self.replica, &updated, &self.refreshes) => {}
+            () = self.publish_changes(updates) => {}
         }
     }
 
@@ -201,7 +166,7 @@ impl StatusPublisher {
     /// otherwise none.
     fn silent_peers(&self) -> Vec<String> {
         let addrs = self.peer_addrs();
-        let peers = self.peers.lock();
+        let peers = self.replica.statuses.all();
         let is_silent = |name| {
             let error = peers.get(name).and_then(|peer| peer.last_error.as_ref());
             error.is_some_and(PeerError::is_silence)
@@ -213,12 +178,12 @@ impl StatusPublisher {
     }
 
     async fn sample_usage(&self) {
-        let mut activations = self.readers.subscribe();
+        let mut activations = self.replica.statuses.readers.subscribe();
         loop {
             let metrics = Arc::clone(&self.replica.metrics);
             self.replica.rt.blocking(move || update_usage(&metrics)).await;
             let sampled_at = clock::now();
-            if !self.readers.is_active() {
+            if !self.replica.statuses.readers.is_active() {
                 // Ignore the result: a timeout is normal, and `self` keeps the channel open.
                 let _ = tokio::time::timeout(USAGE_INTERVAL_IDLE, activations.changed()).await;
             }
@@ -226,68 +191,49 @@ impl StatusPublisher {
         }
     }
 
-    /// Polls all peers concurrently at regular intervals. Also polls immediately when a reader
-    /// appears, or when the leader or its report changes.
-    async fn poll_peers(&self, responded: &watch::Sender<()>) {
-        let mut activations = self.readers.subscribe();
-        let mut polled_at = clock::now();
-        let mut due_at = polled_at;
-        let mut views = self.replica.views.subscribe();
-        let mut interval_max = POLL_INTERVAL_IDLE;
-        let mut polled_for = None;
-        let mut requests = FuturesUnordered::new();
-        let mut in_flight = BTreeSet::new();
+    /// Polls the peers whose status no peer check brings: those that are no members yet, and those whose
+    /// checks fail. The response, or the error, says what is wrong.
+    async fn poll_unchecked_peers(&self) {
+        let Replica { consensus, links, statuses, views, .. } = &self.replica;
+        let mut activations = statuses.readers.subscribe();
+        let mut responses = statuses.subscribe();
+        let mut views = views.subscribe();
         loop {
-            let due = tokio::select! {
-                () = tokio::time::sleep_until(due_at) => true,
-                activated = activations.changed() => activated.is_ok(),
-                changed = views.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    let view = views.borrow_and_update();
-                    interval_max = POLL_INTERVAL_WRITING;
-                    due_at = due_at.min(polled_at + interval_max);
-                    // During an election, a poll would take the connection of the waiting writes.
-                    if view.candidate.is_some() {
-                        continue;
-                    }
-                    polled_for.replace((view.leader, view.term, view.replication.clone())) != polled_for
+            let polled_at = clock::now();
+            let mut others = self.peer_addrs();
+            let names = others.iter().map(|(name, (_, addr))| (addr.clone(), name.clone()));
+            links.traffic().set_names(names.collect());
+            others.retain(|name, _| !consensus.get().is_some_and(|it| it.is_checking(name)));
+            join_all(others.iter().map(|(name, (_, addr))| self.poll_peer(name, addr))).await;
+            loop {
+                // A failed check, or the loss of the leader, shortens the interval.
+                tokio::select! {
+                    () = tokio::time::sleep_until(polled_at + self.poll_interval()) => break,
+                    _ = activations.changed() => break,
+                    _ = responses.changed() => {}
+                    _ = views.changed() => {}
                 }
-                Some(name) = requests.next() => {
-                    in_flight.remove(&name);
-                    responded.send_replace(());
-                    due_at = polled_at + self.poll_interval().min(interval_max);
-                    false
-                }
-            };
-            if due {
-                let others = self.peer_addrs();
-                let names = others.iter().map(|(name, (_, addr))| (addr.clone(), name.clone()));
-                self.replica.links.traffic().set_names(names.collect());
-                for (name, (_, addr)) in others {
-                    if in_flight.insert(name.clone()) {
-                        requests.push(self.poll_peer(name, addr));
-                    }
-                }
-                interval_max = POLL_INTERVAL_IDLE;
-                polled_at = clock::now();
-                due_at = polled_at + self.poll_interval();
             }
         }
     }
 
     fn poll_interval(&self) -> Duration {
-        let peers = self.peers.lock();
+        let has_leader = self.replica.views.borrow().leader.is_some();
+        let peers = self.replica.statuses.all();
         let is_pending = |peer: &PeerStatus| {
             peer.pending_since.is_some_and(|since| since.elapsed() < FAST_POLL_WINDOW)
         };
-        let healthy =
-            self.replica.views.borrow().leader.is_some() && !peers.values().any(is_pending);
-        if healthy && !self.readers.is_active() { POLL_INTERVAL_IDLE } else { POLL_INTERVAL }
+        let healthy = has_leader && !peers.values().any(is_pending);
+        if healthy && !self.replica.statuses.readers.is_active() {
+            POLL_INTERVAL_IDLE
+        } else {
+            POLL_INTERVAL
+        }
     }
 
-    async fn publish_changes(&self, mut responses: watch::Receiver<()>) {
+    async fn publish_changes(&self, mut updates: watch::Receiver<()>) {
+        let statuses = &self.replica.statuses;
+        let mut responses = statuses.subscribe();
         let mut views = self.replica.views.subscribe();
         let mut suspicions = self.replica.suspicion.subscribe();
         let mut states = self.replica.state.subscribe();
@@ -299,7 +245,8 @@ impl StatusPublisher {
         let mut published_at = clock::now();
         loop {
             let changed = tokio::select! {
-                responded = responses.changed() => responded,
+                changed = updates.changed() => changed,
+                changed = responses.changed() => changed,
                 changed = views.changed() => changed,
                 changed = suspicions.changed() => changed,
                 changed = states.changed() => changed,
@@ -312,11 +259,13 @@ impl StatusPublisher {
             }
             if std::mem::replace(&mut published_at, clock::now()).elapsed() > STALL_MIN {
                 // The peers had no chance to respond while this process did not run.
-                self.peers.lock().values_mut().for_each(|peer| peer.pending_since = None);
+                for name in self.peer_addrs().keys() {
+                    statuses.update(name, |peer| peer.pending_since = None);
+                }
             }
             self.mark_dead_leader();
             self.update_warnings();
-            let known = self.peers.lock().clone();
+            let known = statuses.all().clone();
             let status = self.cluster_status(self.own_status(), &known, &mut lagging);
             healthy.retain(|name, _| {
                 let known = status.nodes.iter().any(|node| node.id == *name);
@@ -364,9 +313,6 @@ impl StatusPublisher {
                  directories, and see \"Diverged ledgers\" in RUNBOOK.md"
             )
         });
-        warnings.update_for_nodes(MTU_WARNING, consensus.mtu_black_holes(), |peers| {
-            format!("large messages to {peers} are lost, small ones arrive: check the MTU")
-        });
     }
 
     /// Reports a change of a node's health to the log and the events.
@@ -396,8 +342,7 @@ impl StatusPublisher {
         let Some(leader) = self.replica.suspicion.dead_leader() else { return };
         let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
         if let Some(name) = name {
-            let mut peers = self.peers.lock();
-            peers.entry(name).or_default().dead = true;
+            self.replica.statuses.update(&name, |peer| peer.dead = true);
         }
     }
 
@@ -413,29 +358,18 @@ impl StatusPublisher {
         others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
     }
 
-    /// Polls one peer, stores the result, and returns the peer's name.
-    async fn poll_peer(&self, name: NodeName, addr: String) -> NodeName {
-        let link = self.replica.links.to_node(&name, addr, Lane::Service);
-        let sent_at = clock::now();
-        self.peers.lock().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
-        let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;
-        let rtt = Some(sent_at.elapsed());
-        let mut peers = self.peers.lock();
-        let entry = peers.entry(name.clone()).or_default();
-        match response {
-            Ok(status) if status.id != name => {
-                entry.last_error =
-                    Some(PeerError::OtherNode { peer: link.addr().to_owned(), name: status.id });
+    /// Asks the node `name` for its status, and records the result.
+    async fn poll_peer(&self, name: &NodeName, addr: &str) {
+        let link = self.replica.links.to_node(name, addr, Lane::Background);
+        let request = async {
+            let status: NodeStatus = link.call(STATUS, &(), POLL_TIMEOUT).await?;
+            if status.id != *name {
+                return Err(PeerError::OtherNode { peer: addr.to_owned(), name: status.id });
             }
-            Ok(status) => {
-                self.machine.lock().record_peer(&name, &status, sent_at.elapsed());
-                let received_at = Some(clock::now());
-                let status = Some(status);
-                *entry = PeerStatus { status, received_at, rtt, ..PeerStatus::default() };
-            }
-            Err(error) => entry.last_error = Some(error),
-        }
-        name
+            Ok(Some(status))
+        };
+        // The status shows the error.
+        let _ = self.replica.statuses.poll(name, request).await;
     }
 }
 
@@ -532,8 +466,8 @@ mod tests {
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
         let (views, metrics) = (replica.views.clone(), Arc::clone(&replica.metrics));
         let status = publisher_of(replica);
-        let (_responded, responses) = watch::channel(());
-        let mut publishing = Box::pin(status.publish_changes(responses));
+        let (_updated, updates) = watch::channel(());
+        let mut publishing = Box::pin(status.publish_changes(updates));
         assert!(futures_util::poll!(&mut publishing).is_pending());
         for (members, shown) in [(vec![voter(9, "n9")], true), (vec![], false)] {
             views.send_replace(Arc::new(LeaderView { members, ..LeaderView::default() }));

@@ -12,32 +12,29 @@ use stegcluster_api::cluster::{
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_cluster::bootstrap::BOOTSTRAP_WARNING;
 use stegcluster_cluster::peer::PeerError;
+use stegcluster_cluster::peer_status::{PeerMap, PeerStatus};
 use stegcluster_cluster::replica::LOST_ADDRESS_WARNING;
 use stegcluster_cluster::state::{NodeState, Place, REFUSED};
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
 
-use super::{
-    DIVERGED_WARNING, LeaderTenure, MTU_WARNING, PEER_POLL_GAP_MAX, PeerMap, PeerStatus,
-    StatusPublisher, UNHEALTHY_AFTER,
-};
+use super::{DIVERGED_WARNING, LeaderTenure, PEER_POLL_GAP_MAX, StatusPublisher, UNHEALTHY_AFTER};
 use crate::node::readiness::role_without_cluster;
 use crate::node::{links, machine, non_members};
 
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
 /// A lagging voter is `not replicating` once it has made no progress for this long. On a link of
-/// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node polls its peers every 3 s.
+/// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node asks for a status every 4 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The subjects of the warnings that may keep a node from working with others, the most telling first.
-const OBSTACLES: [(&str, ObstacleKind); 8] = [
+const OBSTACLES: [(&str, ObstacleKind); 7] = [
     (DIVERGED_WARNING, ObstacleKind::Known),
     (LOST_ADDRESS_WARNING, ObstacleKind::Known),
     (machine::WRONG_ADDRESS_WARNING, ObstacleKind::Known),
     (REFUSED, ObstacleKind::Known),
-    (MTU_WARNING, ObstacleKind::Known),
     (machine::SETUP_WARNING, ObstacleKind::Guessed),
     (BOOTSTRAP_WARNING, ObstacleKind::Waiting),
     (non_members::UNLISTED_WARNING, ObstacleKind::Waiting),
@@ -110,7 +107,7 @@ impl StatusPublisher {
             own.leader = None;
         }
         if consensus.is_none() {
-            let peers = self.peers.lock();
+            let peers = self.replica.statuses.all();
             let responding = peers.values().filter(|peer| peer.last_error.is_none());
             own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
         }

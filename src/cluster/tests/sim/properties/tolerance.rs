@@ -24,9 +24,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Number of concurrent writes that produce a large append message.
 const BURST: usize = 8;
 
-/// Returns false for probabilistic faults, whose effect the nodes cannot predict.
+/// Returns false for the faults whose effect the nodes cannot predict: the probabilistic ones, and MTU
+/// black holes, which only a large message reveals.
 pub fn is_steady(fault: &Fault) -> bool {
-    !matches!(fault, Fault::Loss(_) | Fault::Resets(_) | Fault::SlowDisk(..) | Fault::SlowDisks(_))
+    !matches!(
+        fault,
+        Fault::Loss(_)
+            | Fault::Resets(_)
+            | Fault::SlowDisk(..)
+            | Fault::SlowDisks(_)
+            | Fault::DropLarge(..)
+    )
 }
 
 /// Returns the highest `can_lose` of any responsive node, or `None` if no node can commit.

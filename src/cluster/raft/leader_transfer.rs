@@ -1,9 +1,8 @@
 //! Leadership transfer (Raft dissertation, section 3.10) to a responsive voter with an up-to-date
 //! log and a healthy disk. Begin with [`Consensus::transfer_leadership`].
 //!
-//! openraft cannot abort a transfer: once it starts, the old leader accepts no more entries. So the
-//! leader first polls the status of every voter. If the target does not take over in time, it tries
-//! the next one.
+//! The leader accepts no entries during a transfer, and openraft gives up only after an election timeout. The
+//! old leader then campaigns like any other voter. So it first asks the voters which of them can take over.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -27,14 +26,9 @@ use crate::view::{LeaderView, Member};
 pub const VOTER_STATUS: &str = "/raft/voter-status";
 
 const RPC_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a successor has to take over. This is enough for two slow fsyncs.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of successors to try.
-const ATTEMPTS_MAX: usize = 2;
-/// How long to wait for a regular election after a failed transfer. This may be too short for the
-/// `wan` preset, which is acceptable: when a stopping leader exits, its followers start an election
-/// immediately.
-const ELECTION_WAIT: Duration = Duration::from_secs(2);
+/// How long the old leader waits for the next one. With the `lan` preset, this includes the election after a
+/// failed transfer.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A voter is ineligible if a write has been pending for longer than this: its disk may be stuck.
 const STALLED_MS_MAX: f64 = 100.0;
 /// A voter is ineligible if it lags by more entries than this: its catch-up would delay clients.
@@ -111,11 +105,9 @@ impl Consensus {
     }
 
     /// Transfers leadership to `to`, or to the best eligible voter, and waits for the new leader.
-    /// If `to` does not take over in time, falls back to another voter, so that the cluster has a
-    /// leader, and returns an error.
     ///
     /// # Errors
-    /// See [`TransferError`]. After `OtherLeader` and `Timeout` this node is no longer the leader.
+    /// See [`TransferError`]. After `OtherLeader` and `Timeout`, any voter may lead.
     ///
     /// # Cancel safety
     /// A transfer that has started continues even if this future is dropped.
@@ -130,28 +122,24 @@ impl Consensus {
             _ => return Err(TransferError::NotLeader),
         };
         if to == Some(&from) {
-            return outcome(from.clone(), None, from, view.term, Duration::ZERO);
+            return Ok(report(from.clone(), from, view.term, Duration::ZERO));
         }
         let polled = self.poll_voters(view.voters(), RPC_TIMEOUT).await;
         if newer_leader(&polled, view.term).is_some() {
             return Err(TransferError::NotLeader);
         }
-        let successors = successors(polled, to, self.voter_status().last_log, &view)?;
+        let target = successor(polled, to, self.voter_status().last_log, &view)?;
         let started = clock::now();
-        for successor in successors.iter().take(ATTEMPTS_MAX) {
-            tracing::info!(peer = %successor.name, term = view.term.0, "transferring leadership");
-            let triggered = self.raft.trigger().transfer_leader(successor.raft_id.0).await;
-            triggered.map_err(|fatal| TransferError::Stopped(fatal.to_string()))?;
-            if let Some((leader, term)) = self.next_leader(&view, ATTEMPT_TIMEOUT).await {
-                return outcome(from, to, leader, term, started.elapsed());
-            }
-            tracing::warn!(peer = %successor.name, "the voter did not take over in time");
+        tracing::info!(peer = %target.name, term = view.term.0, "transferring leadership");
+        let triggered = self.raft.trigger().transfer_leader(target.raft_id.0).await;
+        triggered.map_err(|fatal| TransferError::Stopped(fatal.to_string()))?;
+        let Some((leader, term)) = self.next_leader(&view).await else {
+            return Err(TransferError::Timeout(started.elapsed()));
+        };
+        if leader == from || to.is_some_and(|to| *to != leader) {
+            return Err(TransferError::OtherLeader { target: target.name, leader, term });
         }
-        // The transfer cannot be undone. Wait until the followers' own timers elect a leader.
-        match self.next_leader(&view, ELECTION_WAIT).await {
-            Some((leader, term)) => outcome(from, to, leader, term, started.elapsed()),
-            None => Err(TransferError::Timeout(started.elapsed())),
-        }
+        Ok(report(from, leader, term, started.elapsed()))
     }
 
     /// Requests the status of all other `voters` concurrently. This also opens the connections for
@@ -169,9 +157,9 @@ impl Consensus {
     }
 
     /// Waits for a leader in a term after `old.term`, by watching the local view and polling the
-    /// voters. Returns `None` after `timeout`, plus some round trips.
-    async fn next_leader(&self, old: &LeaderView, timeout: Duration) -> Option<(NodeName, Term)> {
-        let timeout = self.ctx.links.extended(timeout);
+    /// voters. Returns `None` after [`TAKEOVER_TIMEOUT`], plus some round trips.
+    async fn next_leader(&self, old: &LeaderView) -> Option<(NodeName, Term)> {
+        let timeout = self.ctx.links.extended(TAKEOVER_TIMEOUT);
         let mut views = self.views();
         let local = async {
             let next = views.wait_for(|view| view.term > old.term && view.leader.is_some());
@@ -204,80 +192,66 @@ fn newer_leader(polled: &[PolledVoter], term: Term) -> Option<(NodeName, Term)> 
         .max_by_key(|(_, term)| *term)
 }
 
-fn outcome(
-    from: NodeName,
-    target: Option<&NodeName>,
-    to: NodeName,
+fn report(
+    old_leader: NodeName,
+    new_leader: NodeName,
     term: Term,
-    elapsed: Duration,
-) -> Result<TransferReport, TransferError> {
-    match target {
-        Some(target) if *target != to => {
-            Err(TransferError::OtherLeader { target: target.clone(), leader: to, term })
-        }
-        _ => Ok(TransferReport {
-            old_leader: from,
-            new_leader: to,
-            term: term.0,
-            elapsed_ms: clock::millis(elapsed),
-        }),
+    took: Duration,
+) -> TransferReport {
+    TransferReport { old_leader, new_leader, term: term.0, elapsed_ms: clock::millis(took) }
+}
+
+/// Returns the end of a voter's log, or why the voter cannot take over.
+fn eligible_log(
+    response: Result<VoterStatus, PeerError>,
+    ours: LogPosition,
+) -> Result<LogPosition, String> {
+    let status = response.map_err(|error| error.to_string())?;
+    let behind = ours.index.saturating_sub(status.last_log.index);
+    if status.stalled_ms > STALLED_MS_MAX {
+        Err(format!("its disk has not finished a write for {:.0} ms", status.stalled_ms))
+    } else if status.disk_full {
+        Err("its disk is full".to_owned())
+    } else if behind > LAG_MAX {
+        Err(format!("its log is {behind} entries behind; try again when it has caught up"))
+    } else {
+        Ok(status.last_log)
     }
 }
 
-/// Returns why a voter cannot take over, or `None` if it is eligible.
-fn ineligibility(response: &Result<VoterStatus, PeerError>, ours: LogPosition) -> Option<String> {
-    match response {
-        Err(error) => Some(error.to_string()),
-        Ok(status) if status.stalled_ms > STALLED_MS_MAX => {
-            Some(format!("its disk has not finished a write for {:.0} ms", status.stalled_ms))
-        }
-        Ok(status) if status.disk_full => Some("its disk is full".to_owned()),
-        Ok(status) => {
-            let behind = ours.index.saturating_sub(status.last_log.index);
-            if behind <= LAG_MAX {
-                return None;
-            }
-            Some(format!("its log is {behind} entries behind; try again when it has caught up"))
-        }
-    }
-}
-
-/// Returns the eligible voters: `to` first, then by most up-to-date log, then by lowest Raft id.
-fn successors(
+/// Returns the voter `to`, or else the eligible one with the most up-to-date log and the lowest Raft id.
+fn successor(
     polled: Vec<PolledVoter>,
     to: Option<&NodeName>,
     ours: LogPosition,
     view: &LeaderView,
-) -> Result<Vec<Member>, TransferError> {
-    if let Some(name) = to {
-        let Some((_, response)) = polled.iter().find(|(voter, _)| voter.name == *name) else {
-            let voters = view.voters().map(|voter| voter.name.as_str()).join(", ");
-            return Err(TransferError::NoSuchVoter { name: name.clone(), voters });
-        };
-        if let Some(cause) = ineligibility(response, ours) {
-            return Err(TransferError::Ineligible { name: name.clone(), cause });
-        }
-    }
+) -> Result<Member, TransferError> {
     let mut eligible = Vec::new();
     let mut causes = Vec::new();
     for (voter, response) in polled {
-        match (ineligibility(&response, ours), response) {
-            (None, Ok(status)) => eligible.push((voter, status.last_log)),
-            (cause, _) => causes.push(format!("{}: {}", voter.name, cause.unwrap_or_default())),
+        if to.is_some_and(|to| *to != voter.name) {
+            continue;
+        }
+        match eligible_log(response, ours) {
+            Ok(last_log) => eligible.push((voter, last_log)),
+            Err(cause) if to.is_some() => {
+                return Err(TransferError::Ineligible { name: voter.name, cause });
+            }
+            Err(cause) => causes.push(format!("{}: {cause}", voter.name)),
         }
     }
-    if eligible.is_empty() {
-        let cause = if causes.is_empty() {
-            "this node is the only one".to_owned()
-        } else {
-            causes.join("; ")
-        };
-        return Err(TransferError::NoSuccessor { cause });
+    let best = eligible.into_iter().max_by_key(|(voter, log)| (*log, Reverse(voter.raft_id)));
+    match (best, to) {
+        (Some((voter, _)), _) => Ok(voter),
+        (None, Some(name)) => {
+            let voters = view.voters().map(|voter| voter.name.as_str()).join(", ");
+            Err(TransferError::NoSuchVoter { name: name.clone(), voters })
+        }
+        (None, None) if causes.is_empty() => {
+            Err(TransferError::NoSuccessor { cause: "this node is the only one".to_owned() })
+        }
+        (None, None) => Err(TransferError::NoSuccessor { cause: causes.join("; ") }),
     }
-    eligible.sort_by_key(|(voter, last_log)| {
-        (to != Some(&voter.name), Reverse(*last_log), voter.raft_id)
-    });
-    Ok(eligible.into_iter().map(|(voter, _)| voter).collect())
 }
 
 #[cfg(test)]
@@ -317,21 +291,20 @@ mod tests {
         (voter(number), Err(PeerError::Timeout { peer, ms: 300 }))
     }
 
-    fn choose(polled: Vec<PolledVoter>, to: Option<&str>) -> Result<Vec<String>, TransferError> {
+    fn choose(polled: Vec<PolledVoter>, to: Option<&str>) -> Result<String, TransferError> {
         let to = to.map(|name| name.parse().unwrap());
         let members = polled.iter().map(|(voter, _)| voter.clone()).chain([voter(1)]).collect();
         let view = LeaderView { members, ..LeaderView::default() };
         let ours = LogPosition { term: 3, index: 5000 };
-        let chosen = successors(polled, to.as_ref(), ours, &view)?;
-        Ok(chosen.iter().map(|member| member.name.to_string()).collect())
+        Ok(successor(polled, to.as_ref(), ours, &view)?.name.to_string())
     }
 
     #[test]
-    fn successors_are_ordered_by_log_then_id() {
+    fn successor_is_chosen_by_log_then_id() {
         let polled =
             vec![responded(2, 4998, 0.0), responded(4, 5000, 0.0), responded(3, 5000, 3.0)];
-        assert_eq!(choose(polled.clone(), None).unwrap(), ["n3", "n4", "n2"]);
-        assert_eq!(choose(polled, Some("n2")).unwrap(), ["n2", "n3", "n4"]);
+        assert_eq!(choose(polled.clone(), None).unwrap(), "n3");
+        assert_eq!(choose(polled, Some("n2")).unwrap(), "n2");
     }
 
     #[test]
@@ -340,7 +313,7 @@ mod tests {
         full.1.as_mut().unwrap().disk_full = true;
         let polled = vec![silent(2), responded(3, 5000, 400.0), responded(4, 3999, 0.0), full];
         let with_one = [polled.clone(), vec![responded(5, 4000, 0.0)]].concat();
-        assert_eq!(choose(with_one, None).unwrap(), ["n5"]);
+        assert_eq!(choose(with_one, None).unwrap(), "n5");
         let error = choose(polled.clone(), None).unwrap_err().to_string();
         for part in [
             "n2: n2 did not respond",
@@ -377,15 +350,5 @@ mod tests {
         let Ok(status) = &mut polled[0].1 else { unreachable!() };
         (status.term, status.leader) = (Term(4), Some("n2".parse().unwrap()));
         assert_eq!(newer_leader(&polled, Term(3)), Some(("n2".parse().unwrap(), Term(4))));
-    }
-
-    #[test]
-    fn leader_other_than_the_target_is_an_error() {
-        let name = |name: &str| name.parse::<NodeName>().unwrap();
-        let elapsed = Duration::from_millis(7);
-        let target = name("n2");
-        let error = outcome(name("n1"), Some(&target), name("n3"), Term(4), elapsed).unwrap_err();
-        assert!(error.to_string().contains("n3 leads term 4"), "{error}");
-        assert!(outcome(name("n1"), Some(&target), target.clone(), Term(4), elapsed).is_ok());
     }
 }

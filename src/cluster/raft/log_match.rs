@@ -1,9 +1,9 @@
 //! Finds where a follower's log matches that of a new leader. Begin with [`MatchFinder`].
 //!
-//! openraft bisects the log, with a round trip for each step, and accepts no write before a quorum
-//! has responded. But a voter names its last entry when it votes. If the leader has that entry, their
-//! logs are equal up to it (Log Matching Property, Raft paper, section 5.3), and [`KnownMatch`] answers
-//! the steps of the bisection without the network. So waiting writes travel right behind the leader's
+//! openraft probes the end of the leader's log first, and searches further back after a conflict. Each probe
+//! takes a round trip, and writes wait for the last one. But a voter names its last entry when it votes. If the
+//! leader has that entry, their logs are equal up to it (Log Matching Property, Raft paper, section 5.3), and
+//! [`KnownMatch`] answers the probes without the network. So waiting writes travel right behind the leader's
 //! first entry. Any other follower is asked for its last entry, and gets the entries after that one.
 
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl KnownMatch {
         let lacks = |log_id| Err(AppendError::Conflict { log_id, hint: None });
         Some(match probe.prev_log_id {
             Some(prev) if prev > self.matched => lacks(prev),
-            // This ends the bisection.
+            // This ends the search.
             Some(prev) if prev == self.matched && self.is_reported => lacks(first),
             Some(_) | None => {
                 self.is_reported = last >= self.matched;

@@ -3,8 +3,8 @@
 //!
 //! The leader has every acknowledged record, unless it has been deposed. So after a read arrives,
 //! it confirms its leadership with a quorum, and returns the index that must be applied before the
-//! read is served. One round serves all reads queued at its start. Unlike openraft's own reads
-//! before 0.10, it never counts an acknowledgement that predates the read.
+//! read is served. One round serves all reads queued at its start. openraft's own ReadIndex would believe
+//! the acknowledgements of `heartbeat` and `log_match`, which may predate the read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

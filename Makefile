@@ -317,7 +317,7 @@ bench: $(STEGCLUSTER) setup ## Measure codec and cluster, and update docs/BENCHM
 
 # LINKS takes more options, such as LINKS='--links 112ms --phases steady'. Needs etcd and iproute2.
 bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot, as in the README
-	benches/system/cluster/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
+	benches/system/cluster/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze,pauses \
 	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
 
 bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine

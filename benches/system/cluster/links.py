@@ -10,13 +10,14 @@ election is counted as a new term. The phases:
   steady    The link stays slow.
   crash     The leader is killed several times. Measures the time until a client has a write acknowledged.
   freeze    The same, but the leader is frozen.
+  pauses    The leader's radio pauses for 80 ms, 30 times. Counts the elections, none of which was needed.
   catch-up  A follower misses 4,000 commits, which are made on a fast link. It starts again on the slow link.
             Measures the time until it has applied all that the leader had applied at that start.
   recover   The link suddenly becomes fast.
 
 Prints a Markdown table. Exits with 1 if stegcluster misses a goal:
 
-  - A sudden change of the link causes at most one election, and a steady link none.
+  - A sudden change of the link causes at most one election, and a steady link or a pause none.
   - Every write reaches a quorum.
   - With `--etcd default`: it replaces a crashed leader sooner than etcd, and its follower catches up at least as fast.
 
@@ -63,7 +64,7 @@ LINKS = {
     "300ms": Link("300 ms, 2 % loss", delay_ms=150, loss_percent=2),
     "1mbit": Link("1 Mbit/s", rate_kbit_s=1000, queue_packets=32),
 }
-PHASES = ["switch", "idle", "steady", "crash", "freeze", "catch-up", "recover"]
+PHASES = ["switch", "idle", "steady", "crash", "freeze", "pauses", "catch-up", "recover"]
 ETCD_FLAGS = {"default": [], "tuned": ["--heartbeat-interval=10", "--election-timeout=50"]}
 NODES = 3
 WRITE_PAUSE_S = 0.2
@@ -72,6 +73,9 @@ LEAD_IN_S = 3
 READY_TIMEOUT_S = 20
 # The probe's usual 400 writes a second would fill a link that is slower than a hotspot.
 SLOW_PROBE_EVERY_S = 0.05
+PAUSES = 30
+PAUSE_S = 0.08
+PAUSE_INTERVAL_S = 2
 MISSED_COMMITS = 4000
 FILL_CLIENTS = 20
 # A multiple of the periods of all messages.
@@ -356,6 +360,19 @@ class Trial:
                 times_ms.append(await self.fail_leader(signal_number))
         self.record(phase, {**result, "median_ms": statistics.median(times_ms), "elections": await self.term() - term})
 
+    async def pauses(self):
+        await self.ensure_slow()
+        # Only the forwarder drops packets.
+        if not self.network.is_slow:
+            self.record("pauses", {"elections": None})
+            return
+        term = await self.term()
+        for _ in range(PAUSES):
+            with self.network.off_the_air((await self.leader()).host):
+                await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(PAUSE_INTERVAL_S)
+        self.record("pauses", {"elections": await self.term() - term})
+
     async def miss_commits(self):
         async def write(leader):
             for _ in range(MISSED_COMMITS // FILL_CLIENTS):
@@ -410,6 +427,7 @@ class Trial:
             "steady": self.steady,
             "crash": functools.partial(self.fail_leaders, "crash", signal.SIGKILL),
             "freeze": functools.partial(self.fail_leaders, "freeze", signal.SIGSTOP),
+            "pauses": self.pauses,
             "catch-up": self.catch_up,
             "recover": self.recover,
         }
@@ -472,6 +490,7 @@ def table(args, results):
         ("steady", "median write, ms", number("write_median_ms")),
         ("crash", "leader killed: median ms to the first write", number("median_ms")),
         ("freeze", "leader frozen: median ms to the first write", number("median_ms")),
+        ("pauses", f"needless elections in {PAUSES} pauses of {1000 * PAUSE_S:.0f} ms", number("elections")),
         ("catch-up", f"catch-up of {MISSED_COMMITS:,} commits, s (timeout {args.catch_up_seconds:g})",
          number("seconds", 2)),
         ("catch-up", "elections", number("elections")),
@@ -498,10 +517,11 @@ def missed_goals(link, trials):
     per_change = 0 if link.is_fast else 1
     elections_max = {
         "switch": per_change, "steady": 0, "switch of two nodes": per_change, "catch-up": 0, "recover": per_change,
+        "pauses": 0,
     }
     for phase, allowed in elections_max.items():
         if result := ours.get(phase):
-            if result["elections"] > allowed:
+            if (result["elections"] or 0) > allowed:
                 yield f"{phase}: {result['elections']} elections, but at most {allowed} are allowed"
     for phase in {*PHASES, *elections_max} & ours.keys():
         if failed := ours[phase].get("failed", 0) + ours[phase].get("bench_failed", 0):

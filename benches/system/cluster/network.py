@@ -114,8 +114,10 @@ class Network:
         for host in self.hosts:
             self._add_host(host, bridge)
         self.sent_bytes = multiprocessing.RawValue("q", 0)
+        # The last byte of the address of the host that is off the air, or 0.
+        self._paused = multiprocessing.RawValue("i", 0)
         devices = {host.address: self._add_tun(host) for host in self.hosts}
-        arguments = (devices, link, self.forwarder_lag_s, self.sent_bytes)
+        arguments = (devices, link, self.forwarder_lag_s, self.sent_bytes, self._paused)
         self.forwarder = multiprocessing.get_context("fork").Process(target=forward, args=arguments, daemon=True)
         self.forwarder.start()
 
@@ -147,6 +149,15 @@ class Network:
         batch("ip", None, [f"link set {name} netns {host.namespace}"])
         batch("ip", host.namespace, [f"link set {name} name forwarder", "link set forwarder up txqueuelen 10000"])
         return descriptor
+
+    @contextlib.contextmanager
+    def off_the_air(self, host):
+        """Drops the packets from and to `host`, if the link is slow."""
+        self._paused.value = socket.inet_aton(host.address)[-1]
+        try:
+            yield
+        finally:
+            self._paused.value = 0
 
     def set_slow(self, is_slow):
         """Changes the link. Open connections stay open."""
@@ -191,7 +202,7 @@ class Radio:
             yield packet, self.busy_until
 
 
-def forward(devices, link, lag_s, sent_bytes):
+def forward(devices, link, lag_s, sent_bytes, paused):
     """Forwards IPv4 packets between TUN devices, which are given by their hosts' addresses. Never returns."""
     # A real network does not wait for the CPU. Only root may raise the priority.
     with contextlib.suppress(PermissionError):
@@ -215,7 +226,8 @@ def forward(devices, link, lag_s, sent_bytes):
                 radio.enqueue(Packet(now, source, targets[data[16:20]], data))
         for packet, sent_at in radio.transmit(now):
             sent_bytes.value += len(packet.data)
-            if random.random() * 100 < link.loss_percent:
+            is_off_the_air = paused.value in (packet.data[15], packet.data[19])
+            if is_off_the_air or random.random() * 100 < link.loss_percent:
                 continue
             delay_ms = link.delay_ms + link.jitter_ms * random.expovariate(1)
             path = packet.source, packet.target

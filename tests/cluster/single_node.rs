@@ -83,7 +83,8 @@ fn restart_after_lost_data_begins_no_second_ledger() {
         let node = &cluster.nodes[0];
         let token = std::fs::read_to_string(node.data_dir.join("admin.token")).unwrap();
         let client = node.client.with_token(token.trim());
-        std::fs::remove_dir_all(&node.data_dir).unwrap();
+        // The running node may write a new file meanwhile.
+        cluster.wait("the data is deleted", |_| std::fs::remove_dir_all(&node.data_dir).ok());
         client.fail(fault);
         cluster.wait_for_log(0, "has no node");
         assert!(!node.data_dir.exists());

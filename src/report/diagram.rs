@@ -8,7 +8,7 @@
 use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_api::failover::{
-    Arrow, ArrowKind, Lane, LaneState, Pause, Step, Timeline, format_ms,
+    Arrow, ArrowKind, Lane, LaneState, Pause, Span, Step, Timeline, format_ms,
 };
 use stegcluster_api::ident::NodeName;
 
@@ -33,6 +33,7 @@ const GAP_MIN: i32 = 5;
 const ARROW_HEAD: f64 = 7.0;
 /// A failed probe ends this far before the lane of its leader.
 const PROBE_SHORTFALL: i32 = 8;
+/// With an ellipsis, so many characters of a monospace font fit into `LANE_PITCH`.
 const NAME_CHARS_MAX: usize = 16;
 
 /// The colour behind labels. A dark page overrides it for the class `halo`.
@@ -58,7 +59,8 @@ pub fn diagram(timeline: &Timeline) -> Markup {
             @for lane in &timeline.lanes { (layout.lane(lane)) }
             (layout.steps(&timeline.steps))
             @for arrow in &timeline.arrows { (layout.arrow(arrow)) }
-            @for arrow in labelled_arrows(timeline) { (layout.arrow_label(arrow)) }
+            @for lane in &timeline.lanes { (layout.states(lane)) }
+            @for label in arrow_labels(&timeline.arrows) { (layout.arrow_label(label)) }
             @for step in &timeline.steps { (layout.mark(step)) }
             text x=(width / 2) y=(height - GAP_MIN) text-anchor="middle" font-size="10" {
                 "Time runs downwards from the fault, and is not to scale."
@@ -74,11 +76,28 @@ fn summary(timeline: &Timeline) -> String {
     elected.into_iter().chain(pause).join(" ")
 }
 
-/// Returns all arrows, but only the first of a node's failed probes.
-fn labelled_arrows(timeline: &Timeline) -> impl Iterator<Item = &Arrow> {
-    let (probes, others): (Vec<&Arrow>, Vec<&Arrow>) =
-        timeline.arrows.iter().partition(|it| it.kind == ArrowKind::FailedProbe);
-    probes.into_iter().unique_by(|it| (&it.from, &it.to)).chain(others)
+/// The label of an arrow.
+#[derive(Debug, Clone, Copy)]
+struct ArrowLabel<'a> {
+    arrow: &'a Arrow,
+    /// The number of labels below this one, whose arrows begin at the same moment.
+    line: i32,
+}
+
+/// Labels only the first of a node's failed probes. Of the messages of one kind that a node sends at
+/// once, it labels only one.
+fn arrow_labels(arrows: &[Arrow]) -> Vec<ArrowLabel<'_>> {
+    let mut labels: Vec<ArrowLabel<'_>> = Vec::new();
+    for arrow in arrows {
+        let earlier = labels.iter().map(|label| label.arrow);
+        let is_simultaneous = |other: &Arrow| other.sent_ms == arrow.sent_ms;
+        let mut alike = earlier.clone().filter(|it| it.from == arrow.from && it.kind == arrow.kind);
+        if !alike.any(|it| arrow.kind == ArrowKind::FailedProbe || is_simultaneous(it)) {
+            let line = earlier.filter(|it| is_simultaneous(it)).count() as i32;
+            labels.push(ArrowLabel { arrow, line });
+        }
+    }
+    labels
 }
 
 /// A moment at which something is drawn.
@@ -118,7 +137,9 @@ impl<'a> Layout<'a> {
         rows.extend(changes.map(|ms| row(ms, GAP_MIN, STATE_HEIGHT)));
         let ends = timeline.arrows.iter().flat_map(|it| [it.sent_ms, it.arrived_ms]);
         rows.extend(ends.map(|ms| row(ms, GAP_MIN, 0)));
-        rows.extend(labelled_arrows(timeline).map(|it| row(it.sent_ms, LINE_HEIGHT + GAP_MIN, 0)));
+        for ArrowLabel { arrow, line } in arrow_labels(&timeline.arrows) {
+            rows.push(row(arrow.sent_ms, (line + 1) * LINE_HEIGHT + GAP_MIN, 0));
+        }
         rows.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
         rows.dedup_by(|row, kept| {
             let is_same = row.at_ms == kept.at_ms;
@@ -165,18 +186,34 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn lane(&self, lane: &Lane) -> Markup {
-        let x = self.x(&lane.node);
+    /// Returns the spans of `lane` that have a height, each with its top and bottom.
+    fn spans(&self, lane: &Lane) -> Vec<(Span, (i32, i32))> {
         let tops = lane.spans.iter().map(|it| it.from_ms.map_or(LANES_TOP_Y, |ms| self.y(ms)));
         let edges = tops.chain([self.bottom_y]).tuple_windows::<(i32, i32)>();
+        lane.spans.iter().copied().zip(edges).filter(|(_, (top, bottom))| top < bottom).collect()
+    }
+
+    fn lane(&self, lane: &Lane) -> Markup {
+        let x = self.x(&lane.node);
         html! {
-            text x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-size="13" font-weight="700" {
+            text x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-family="monospace" font-size="13"
+                font-weight="700" {
                 (shortened(lane.node.as_str(), NAME_CHARS_MAX))
             }
-            @for (span, (top, bottom)) in lane.spans.iter().zip(edges).filter(|(_, (top, bottom))| top < bottom) {
+            @for (span, (top, bottom)) in self.spans(lane) {
                 rect class={ "span " (span.state) } x=(x - LANE_WIDTH / 2) y=(top) width=(LANE_WIDTH)
                     height=(bottom - top - 1) rx="3" fill=(colour(span.state)) {}
-                g fill=(PAPER) text-anchor="middle" {
+            }
+        }
+    }
+
+    /// Names the states of `lane`. The outline of a name hides the arrows that cross it.
+    fn states(&self, lane: &Lane) -> Markup {
+        let x = self.x(&lane.node);
+        html! {
+            @for (span, (top, _)) in self.spans(lane) {
+                g fill=(PAPER) text-anchor="middle" stroke=(colour(span.state)) stroke-width="3"
+                    stroke-linejoin="round" paint-order="stroke" {
                     text x=(x) y=(top + LINE_HEIGHT) font-size="10.5" font-weight="700" { (span.state) }
                     text x=(x) y=(top + 2 * LINE_HEIGHT) { "term " (span.term) }
                 }
@@ -231,13 +268,13 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn arrow_label(&self, arrow: &Arrow) -> Markup {
+    fn arrow_label(&self, ArrowLabel { arrow, line }: ArrowLabel<'_>) -> Markup {
         let (x, y) = self.start(arrow);
         let direction = self.direction(arrow);
         let anchor = if direction > 0 { "start" } else { "end" };
         html! {
-            text class="halo" x=(x + 3 * direction) y=(y - 4) text-anchor=(anchor) font-size="10.5" stroke=(PAPER)
-                stroke-width="2.5" paint-order="stroke" font-weight=[(arrow.kind == ArrowKind::Vote).then_some("700")] {
+            text class="halo" x=(x + 3 * direction) y=(y - 4 - line * LINE_HEIGHT) text-anchor=(anchor) font-size="10"
+                stroke=(PAPER) stroke-width="2.5" paint-order="stroke" font-weight=[(arrow.kind == ArrowKind::Vote).then_some("700")] {
                 (words(arrow.kind))
             }
         }
@@ -251,7 +288,7 @@ impl<'a> Layout<'a> {
         html! {
             rect class="mark" x=(x - width / 2) y=(y - MARK_HEIGHT) width=(width) height=(MARK_HEIGHT)
                 rx=(MARK_HEIGHT / 2) fill=(PAPER) stroke="#22262b" {}
-            text x=(x) y=(y - GAP_MIN) text-anchor="middle" fill="#22262b" font-weight="700" { (mark) }
+            text x=(x) y=(y - GAP_MIN) text-anchor="middle" fill="#22262b" font-size="10" font-weight="700" { (mark) }
         }
     }
 }
@@ -279,5 +316,27 @@ fn words(kind: ArrowKind) -> &'static str {
         ArrowKind::Denial => "no vote",
         ArrowKind::FirstEntry => "first entry",
         ArrowKind::Acknowledgement => "stored",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_of_one_moment_get_a_line_each_and_a_broadcast_gets_one_label() {
+        let arrow = |from: &str, to: &str, kind| Arrow {
+            from: from.parse().unwrap(),
+            to: to.parse().unwrap(),
+            kind,
+            sent_ms: 1.0,
+            arrived_ms: 2.0,
+        };
+        let arrows = [
+            arrow("n1", "n2", ArrowKind::FirstEntry),
+            arrow("n1", "n3", ArrowKind::FirstEntry),
+            arrow("n2", "n1", ArrowKind::Vote),
+        ];
+        assert_eq!(arrow_labels(&arrows).iter().map(|it| it.line).collect_vec(), [0, 1]);
     }
 }

@@ -36,10 +36,14 @@ pub fn facts(caption: Option<&str>, rows: &[(&str, impl AsRef<str>)]) -> Markup 
     }
 }
 
-/// Returns the first `chars_max` characters of `name`, with an ellipsis if it has more.
+/// Keeps `chars_max` characters of `name`, and replaces the others with an ellipsis. It cuts the middle,
+/// because similar names often differ only at the end.
 pub(crate) fn shortened(name: &str, chars_max: usize) -> String {
-    match name.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}…", &name[..end]),
-        None => name.to_owned(),
+    let chars: Vec<char> = name.chars().collect();
+    if chars.len() <= chars_max {
+        return name.to_owned();
     }
+    let start = &chars[..chars_max.div_ceil(2)];
+    let end = &chars[chars.len() - chars_max / 2..];
+    start.iter().chain(&['…']).chain(end).collect()
 }

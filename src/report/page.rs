@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
-use maud::{Markup, PreEscaped, html};
+use maud::{Markup, html};
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
@@ -18,17 +18,15 @@ use stegcluster_api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse,
 use stegcluster_imaging::preview::Preview;
 use stegcluster_types::{Digest, ForgeryCheck};
 
-use super::frame::{self, facts, shortened};
+use super::frame::{self, facts};
 use super::text::{Entry, Summary, changes, odds, percent, recipient};
-use crate::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
+use crate::plot::{Axis, Figure, Series, SeriesStyle, colours};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
 const ORIGINAL_SIDE_PIXELS_MAX: u32 = 800;
 /// Up to this many copies, the plot has their recipients on its axis. Otherwise it has their ranks.
 const AXIS_NAMES_MAX: usize = 8;
-/// The characters that all names on the axis share.
-const AXIS_CHARS_MAX: usize = 104;
 /// The table lists this many of the best scores, and every named copy.
 const TABLE_SCORES: usize = 10;
 
@@ -263,8 +261,7 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
         h2 { "Image " (number) (escape_invisible(&title)) }
         (facts(None, &rows))
         figure {
-            // `plotters` escapes the text in a chart.
-            (PreEscaped(plot(image).svg()))
+            (plot(image).html())
             figcaption { (explanation) }
         }
         (score_table(&image.scores))
@@ -299,8 +296,7 @@ struct ScoreAxis {
 
 impl ScoreAxis {
     fn by_name(scores: &[CopyScore]) -> Self {
-        let chars_max = AXIS_CHARS_MAX / scores.len().max(2);
-        let names = scores.iter().map(|score| shortened(score_name(score), chars_max)).collect();
+        let names = scores.iter().map(|score| score_name(score).to_owned()).collect();
         Self {
             axis: Axis::categorical("Recipient", names),
             first_x: 0.0,
@@ -331,16 +327,14 @@ fn plot(image: &TracedImage) -> Figure {
         let style = if named || has_names { SeriesStyle::LargeDots } else { SeriesStyle::Dots };
         Series { name: name.to_owned(), colour, style, points: points.collect() }
     };
-    // The thresholds are series, because the labels of two close annotations would overlap.
     let level = |name: &str, level: f32, colour| Series {
         name: format!("{name}: {level:.1}"),
         colour,
         style: SeriesStyle::Line,
         points: layout.ends.map(|x| (x, level.into())).into(),
     };
-    let mut panel = Panel::new(Axis { min: Some(-3.0), ..Axis::from_zero("Fingerprint score") });
-    panel.series = vec![
-        level("threshold", image.threshold, colours::INK),
+    let series = vec![
+        level("threshold", image.threshold, colours::GREY),
         level("threshold with the pattern", image.confirmation_threshold, colours::ORANGE),
         dots("not named", false, colours::BLUE),
         dots("named", true, colours::RED),
@@ -348,12 +342,10 @@ fn plot(image: &TracedImage) -> Figure {
     let scored = format!("{} {}", image.copies, if image.copies == 1 { "copy" } else { "copies" });
     let is_cut = image.copies > count as u64;
     let shown = if is_cut { format!(", the best {count} shown") } else { String::new() };
-    Figure {
-        title: "Scores of all recipients".to_owned(),
-        subtitle: format!("{scored} scored{shown}, {} named", image.named().count()),
-        x: layout.axis,
-        panels: vec![panel],
-    }
+    let title =
+        format!("Fingerprint scores: {scored} scored{shown}, {} named", image.named().count());
+    let y = Axis { min: Some(-3.0), ..Axis::from_zero(title) };
+    Figure { x: layout.axis, y, series, events: Vec::new() }
 }
 
 fn score_table(scores: &[CopyScore]) -> Markup {
@@ -489,11 +481,11 @@ mod tests {
         let mut image = naming(&[&[&copy("anna", "a")]]).images.remove(0);
         let other = CopyScore { named: false, fingerprint: -1.0, ..image.scores[0].clone() };
         image.scores.resize(1000, other);
-        let legend_dots = 4;
-        assert_eq!(plot(&image).svg().matches("<circle").count(), 1000 + legend_dots);
+        let widths = 2;
+        assert_eq!(plot(&image).html().0.matches("<circle").count(), 1000 * widths);
         let table = score_table(&image.scores).into_string();
         assert_eq!(table.matches("<tr").count(), 1 + TABLE_SCORES);
         image.scores.clear();
-        assert!(plot(&image).svg().contains("threshold: 6.5"));
+        assert!(plot(&image).html().0.contains("threshold: 6.5"));
     }
 }

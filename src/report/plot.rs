@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use maud::{Markup, PreEscaped, html};
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
 use plotters::coord::types::RangedCoordf64;
@@ -10,37 +11,31 @@ use plotters::prelude::*;
 pub use plotters::style::RGBColor as Colour;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
+use super::frame::shortened;
+
 /// A colour-blind safe palette, based on Okabe and Ito, "Color Universal Design", 2008.
 pub mod colours {
     use super::Colour;
 
-    pub const INK: Colour = Colour(0x22, 0x26, 0x2b);
-    pub const GREY: Colour = Colour(0x6b, 0x72, 0x7b);
+    pub const GREY: Colour = Colour(0x7b, 0x82, 0x8b);
     pub const BLUE: Colour = Colour(0x00, 0x72, 0xb2);
     pub const RED: Colour = Colour(0xd5, 0x5e, 0x00);
     pub const GREEN: Colour = Colour(0x00, 0x9e, 0x73);
     pub const PURPLE: Colour = Colour(0xb5, 0x5c, 0x91);
     pub const ORANGE: Colour = Colour(0xe6, 0x9f, 0x00);
 }
-use colours::{GREY, INK};
+use colours::{GREY, PURPLE};
 
-/// A chart of vertically stacked panels that share one x axis.
+/// A chart with its legend.
 #[derive(Debug, Clone)]
 pub struct Figure {
-    pub title: String,
-    /// A line below the title: what was run, and the most important results.
-    pub subtitle: String,
     pub x: Axis,
-    pub panels: Vec<Panel>,
-}
-
-/// One subplot of a figure.
-#[derive(Debug, Clone)]
-pub struct Panel {
+    /// Its label is the title of the figure.
     pub y: Axis,
     /// Drawn in this order.
     pub series: Vec<Series>,
-    pub annotations: Vec<Annotation>,
+    /// Sorted by `x`.
+    pub events: Vec<Event>,
 }
 
 /// The label, scale and range of an axis.
@@ -80,45 +75,36 @@ pub enum SeriesStyle {
     LargeDots,
 }
 
-/// A labelled event or limit.
+/// A dashed vertical line, with a label above the plot.
 #[derive(Debug, Clone)]
-pub enum Annotation {
-    /// An event, as a vertical dashed line.
-    Vertical { x: f64, label: String, colour: Colour },
-    /// A limit, as a horizontal dashed line.
-    Horizontal { y: f64, label: String, colour: Colour },
+pub struct Event {
+    pub x: f64,
+    /// Refers to a row of a table. It stands alone if the descriptions do not fit.
+    pub number: usize,
+    pub description: String,
 }
 
-impl Panel {
-    /// Creates an empty panel.
-    pub fn new(y: Axis) -> Self {
-        Self { y, series: Vec::new(), annotations: Vec::new() }
-    }
-}
-
-/// Width and height of the SVG's `viewBox`. All other lengths use the same unit.
-const SIZE: (u32, u32) = (3840, 2160);
-const MARGIN: i32 = 106;
-/// Height of a panel's heading, which contains the label and the legend.
-const HEADING: i32 = 100;
-/// Height of the x axis's labels, below the last panel.
-const X_LABELS: i32 = 180;
-/// Width of the y axis's labels.
-const Y_LABELS: i32 = 130;
-/// Height above the first panel.
-const HEADER: i32 = 270;
-const AXIS_TITLE_HEIGHT: i32 = 85;
-/// Factor by which the y axis exceeds the largest value, to leave space for annotations.
-const HEADROOM: f64 = 1.12;
-/// Maximum number of rows over which annotation labels are staggered to avoid overlap.
-const LABEL_ROWS: i32 = 8;
-const LABEL_HEIGHT: i32 = 50;
-const GRID: Colour = Colour(0xe3, 0xe6, 0xea);
-/// The CSS font stack.
-const FONT: &str = "Roboto, 'Helvetica Neue', Arial, sans-serif";
+/// One CSS pixel in the units of the view box, which all lengths below use. `plotters` rounds to them.
+const PX: i32 = 4;
+/// The width of the page's text on a desktop, and on a phone.
+const WIDE: i32 = 896 * PX;
+const NARROW: i32 = 358 * PX;
+const HEIGHT: i32 = 240 * PX;
+/// The labels of the events are above the plot, in this margin.
+const TOP_MARGIN: i32 = 22 * PX;
+const RIGHT_MARGIN: i32 = 16 * PX;
+const X_LABELS_HEIGHT: i32 = 42 * PX;
+const Y_LABELS_WIDTH: i32 = 52 * PX;
+const X_TICK_PITCH_MIN: i32 = 50 * PX;
+const Y_TICKS_MAX: usize = 7;
+/// `plotters` divides this by 1.24, so the text is 12 pixels high.
+const FONT_SIZE: i32 = 15 * PX;
+/// A little more than the width of a character in a monospace font of that size.
+const CHAR_WIDTH: i32 = 30;
+/// Factor by which the y axis exceeds the largest value.
+const HEADROOM: f64 = 1.05;
 
 type DrawResult = Result<(), DrawingAreaErrorKind<std::io::Error>>;
-type Area<'a, Coordinates = Shift> = DrawingArea<SVGBackend<'a>, Coordinates>;
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<AxisScale, AxisScale>>;
 
 impl Axis {
@@ -165,9 +151,13 @@ impl Axis {
         AxisScale { low, high, log: self.log, names: self.names.len() }
     }
 
-    fn tick_label(&self, value: f64) -> String {
+    /// Returns the label at `value`, for an axis that is `length` long.
+    fn tick_label(&self, value: f64, length: i32) -> String {
         match self.names.get(value as usize) {
-            Some(name) => name.clone(),
+            Some(name) => {
+                let chars = (length / CHAR_WIDTH) as usize / self.names.len();
+                shortened(name, chars.saturating_sub(2))
+            }
             // Round to six decimals to remove floating-point noise.
             None => ((value * 1e6).round() / 1e6).to_string(),
         }
@@ -205,85 +195,109 @@ impl Ranged for AxisScale {
         }
         let first = self.low.log10().floor() as i32;
         let last = self.high.log10() as i32;
-        let factors: &[f64] = if last - first < 5 { &[1.0, 2.0, 5.0] } else { &[1.0] };
-        let decade = |power| factors.iter().map(move |factor| factor * 10f64.powi(power));
-        (first..=last).flat_map(decade).filter(|tick| self.range().contains(tick)).collect()
+        let ticks = |factors: &[f64]| -> Vec<f64> {
+            let decade = |power| factors.iter().map(move |factor| factor * 10f64.powi(power));
+            (first..=last).flat_map(decade).filter(|tick| self.range().contains(tick)).collect()
+        };
+        let fine = ticks(&[1.0, 2.0, 5.0]);
+        if fine.len() <= hint.bold_points() { fine } else { ticks(&[1.0]) }
     }
 }
 
 impl Figure {
-    /// Renders the figure as an `<svg>` element. Fonts are not embedded.
-    pub fn svg(&self) -> String {
+    /// Returns the title, the legend, and the plot in two widths, of which the page's style shows one.
+    /// All text is escaped.
+    pub fn html(&self) -> Markup {
+        html! {
+            div class="legend" {
+                strong { (self.y.label) }
+                @for series in &self.series {
+                    @let (red, green, blue) = series.colour.rgb();
+                    span { span style=(format!("color: rgb({red}, {green}, {blue})")) { "● " } (series.name) }
+                }
+            }
+            div class="plot wide" { (PreEscaped(self.svg(WIDE))) }
+            div class="plot narrow" { (PreEscaped(self.svg(NARROW))) }
+        }
+    }
+
+    fn svg(&self, width: i32) -> String {
         let mut text = String::new();
-        self.draw(SVGBackend::with_string(&mut text, SIZE)).expect("cannot fail in memory");
+        let backend = SVGBackend::with_string(&mut text, (width as u32, HEIGHT as u32));
+        self.draw(backend.into_drawing_area(), width).expect("cannot fail in memory");
         // Without a fixed size, the chart fills the width of the page.
-        text.replacen(&format!("width=\"{}\" height=\"{}\" ", SIZE.0, SIZE.1), "", 1)
+        text.replacen(&format!("width=\"{width}\" height=\"{HEIGHT}\" "), "", 1)
     }
 
-    fn draw(&self, backend: SVGBackend<'_>) -> DrawResult {
-        let root = backend.into_drawing_area();
-        root.fill(&WHITE)?;
-        draw_text(&root, (MARGIN, 110), HPos::Left, &bold(98, INK), &self.title)?;
-        draw_text(&root, (MARGIN, 205), HPos::Left, &regular(58, GREY), &self.subtitle)?;
-
-        let mut below = root.margin(HEADER, AXIS_TITLE_HEIGHT, MARGIN, MARGIN);
-        let height = below.dim_in_pixel().1 as i32 - X_LABELS;
-        for (index, panel) in self.panels.iter().enumerate() {
-            let labels = if index + 1 == self.panels.len() { X_LABELS } else { 0 };
-            let (area, rest) = below.split_vertically(height / self.panels.len() as i32 + labels);
-            self.draw_panel(panel, &area, labels)?;
-            below = rest;
-        }
-        root.present()
-    }
-
-    /// Draws a panel. `x_labels` is the height of the x axis's labels; 0 hides them.
-    fn draw_panel(&self, panel: &Panel, area: &Area<'_>, x_labels: i32) -> DrawResult {
-        let line = HEADING / 2;
-        draw_text(area, (0, line), HPos::Left, &bold(54, INK), &panel.y.label)?;
-        let mut right = area.dim_in_pixel().0 as i32;
-        let legend = regular(49, INK);
-        for series in panel.series.iter().rev() {
-            // The width is only an estimate, so anchor the name at its dot.
-            right -= area.estimate_text_size(&series.name, &legend)?.0 as i32 + 36;
-            draw_text(area, (right + 36, line), HPos::Left, &legend, &series.name)?;
-            area.draw(&Circle::new((right, line), 15, series.colour.filled()))?;
-            right -= 80;
-        }
-
-        let all = self.panels.iter().flat_map(|panel| &panel.series);
-        let xs = all.flat_map(|series| &series.points).map(|(x, _)| *x);
-        let ys = panel.series.iter().flat_map(|series| &series.points).map(|(_, y)| *y * HEADROOM);
-        let levels = panel.annotations.iter().filter_map(|annotation| match annotation {
-            Annotation::Horizontal { y, .. } => Some(*y),
-            Annotation::Vertical { .. } => None,
-        });
-        let mut chart = ChartBuilder::on(area)
-            .margin_top(HEADING)
-            .x_label_area_size(x_labels)
-            .y_label_area_size(Y_LABELS)
-            .build_cartesian_2d(self.x.scale(xs), panel.y.scale(ys.chain(levels)))?;
+    fn draw(&self, root: DrawingArea<SVGBackend<'_>, Shift>, width: i32) -> DrawResult {
+        let points = self.series.iter().flat_map(|series| &series.points);
+        let xs = points.clone().map(|(x, _)| *x).chain(self.events.iter().map(|event| event.x));
+        let ys = points.map(|(_, y)| *y * HEADROOM);
+        let mut chart = ChartBuilder::on(&root)
+            .margin_top(TOP_MARGIN)
+            .margin_right(RIGHT_MARGIN)
+            .x_label_area_size(X_LABELS_HEIGHT)
+            .y_label_area_size(Y_LABELS_WIDTH)
+            .build_cartesian_2d(self.x.scale(xs), self.y.scale(ys))?;
+        let plot_width = width - Y_LABELS_WIDTH - RIGHT_MARGIN;
         chart
             .configure_mesh()
             .disable_x_mesh()
             .max_light_lines(0)
-            .set_all_tick_mark_size(14)
-            .bold_line_style(GRID.stroke_width(3))
+            .set_all_tick_mark_size(3 * PX)
+            .bold_line_style(GREY.mix(0.25).stroke_width(3))
             .axis_style(GREY.stroke_width(3))
-            .label_style(regular(49, GREY))
-            .axis_desc_style(regular(54, INK))
+            .label_style(("sans-serif", FONT_SIZE))
             .x_desc(&self.x.label)
-            .x_label_formatter(&|value| self.x.tick_label(*value))
-            .y_label_formatter(&|value| panel.y.tick_label(*value))
+            .x_labels((plot_width / X_TICK_PITCH_MIN) as usize)
+            .y_labels(Y_TICKS_MAX)
+            .x_label_formatter(&|value| self.x.tick_label(*value, plot_width))
+            .y_label_formatter(&|value| self.y.tick_label(*value, plot_width))
             .draw()?;
-        for series in &panel.series {
-            series.draw(&mut chart, &panel.y)?;
+        let ys = chart.y_range();
+        for event in &self.events {
+            let line = [(event.x, ys.end), (event.x, ys.start)];
+            let line = DashedPathElement::new(line, 4 * PX, 3 * PX, PURPLE.stroke_width(5));
+            chart.plotting_area().draw(&line)?;
         }
-        let mut labels = Vec::new();
-        for annotation in &panel.annotations {
-            annotation.draw(chart.plotting_area(), &mut labels)?;
+        for series in &self.series {
+            series.draw(&mut chart, &self.y)?;
         }
-        Ok(())
+        let font = ("monospace", FONT_SIZE).into_font();
+        let style = TextStyle::from(font).pos(Pos::new(HPos::Left, VPos::Center));
+        for label in labels(&self.events, width, |x| chart.backend_coord(&(x, ys.end)).0) {
+            root.draw_text(&label.text, &style, (label.span.start, TOP_MARGIN / 2))?;
+        }
+        root.present()
+    }
+}
+
+/// The label of an event, and the part of the figure's width that it takes.
+struct Label {
+    text: String,
+    span: Range<i32>,
+}
+
+/// Centres a label on each event, in one row that is `width` long. `position` maps an x to that row.
+/// If the descriptions do not all fit, returns the numbers, without those that would overlap.
+fn labels(events: &[Event], width: i32, position: impl Fn(f64) -> i32) -> Vec<Label> {
+    let place = |text: fn(&Event) -> String| {
+        let mut placed: Vec<Label> = Vec::new();
+        for event in events {
+            let text = text(event);
+            let length = CHAR_WIDTH * text.chars().count() as i32;
+            let start = (position(event.x) - length / 2).min(width - length);
+            if start >= placed.last().map_or(0, |last| last.span.end + CHAR_WIDTH) {
+                placed.push(Label { text, span: start..start + length });
+            }
+        }
+        placed
+    };
+    let described = place(|event| format!("{}: {}", event.number, event.description));
+    if described.len() == events.len() {
+        described
+    } else {
+        place(|event| event.number.to_string())
     }
 }
 
@@ -297,7 +311,7 @@ impl Series {
             }
             if self.style == SeriesStyle::LargeDots {
                 chart.draw_series(run.map(|at| Circle::new(at, 26, self.colour.filled())))?;
-            } else if self.style == SeriesStyle::Dots || run.len() == 1 {
+            } else if self.style == SeriesStyle::Dots {
                 chart.draw_series(run.map(|at| Circle::new(at, 12, self.colour.filled())))?;
             } else {
                 chart.draw_series(LineSeries::new(run, line))?;
@@ -307,132 +321,41 @@ impl Series {
     }
 }
 
-impl Annotation {
-    /// Draws the annotation. `labels` collects the x range and y position of each label, in pixels,
-    /// to avoid overlaps.
-    fn draw(
-        &self,
-        area: &Area<'_, Cartesian2d<AxisScale, AxisScale>>,
-        labels: &mut Vec<(Range<i32>, i32)>,
-    ) -> DrawResult {
-        let xs = area.get_x_range();
-        let ys = area.get_y_range();
-        let (line, label, colour) = match self {
-            Self::Vertical { x, label, colour } => ([(*x, ys.end), (*x, ys.start)], label, colour),
-            Self::Horizontal { y, label, colour } => {
-                ([(xs.end, *y), (xs.start, *y)], label, colour)
-            }
-        };
-        area.draw(&DashedPathElement::new(line, 14, 12, colour.stroke_width(4)))?;
-        let style = bold(46, *colour);
-        let width = area.estimate_text_size(label, &style)?.0 as i32 + 16;
-        let (left, top) = area.get_base_pixel();
-        let (x, y) = area.map_coordinate(&line[0]);
-        let x = x - left;
-        let right = area.dim_in_pixel().0 as i32;
-        // Draw the label to the right of `x` if it fits.
-        let (range, text_x, anchor) = if x + width > right {
-            (x - width..x, x - 16, HPos::Right)
-        } else {
-            (x..x + width, x + 16, HPos::Left)
-        };
-        let is_free = |y: &i32| {
-            labels.iter().all(|(other, other_y)| {
-                other.end <= range.start
-                    || range.end <= other.start
-                    || (y - other_y).abs() >= LABEL_HEIGHT
-            })
-        };
-        let y = match self {
-            Self::Horizontal { .. } => y - top - 30,
-            Self::Vertical { .. } => {
-                let mut rows = (0..LABEL_ROWS).map(|row| 30 + row * LABEL_HEIGHT);
-                rows.find(is_free).unwrap_or(30)
-            }
-        };
-        labels.push((range, y));
-        draw_text(&area.strip_coord_spec(), (text_x, y), anchor, &style, label)
-    }
-}
-
-fn draw_text(
-    area: &Area<'_>,
-    at: (i32, i32),
-    anchor: HPos,
-    style: &TextStyle<'_>,
-    text: &str,
-) -> DrawResult {
-    // plotters draws capital letters a little too high, so move the text down.
-    area.draw_text(text, &style.pos(Pos::new(anchor, VPos::Center)), (at.0, at.1 + 8))
-}
-
-fn regular(size: u32, colour: Colour) -> TextStyle<'static> {
-    (FONT, size).into_font().color(&colour)
-}
-
-fn bold(size: u32, colour: Colour) -> TextStyle<'static> {
-    (FONT, size, FontStyle::Bold).into_font().color(&colour)
-}
-
 #[cfg(test)]
 mod tests {
+    use itertools::Itertools as _;
+
     use super::*;
 
-    fn figure() -> Figure {
-        let series = |name: &str, style, value: fn(f64) -> f64| Series {
-            name: name.into(),
-            colour: colours::BLUE,
-            style,
-            points: (0..30).map(|t| (f64::from(t), value(f64::from(t)))).collect(),
-        };
-        let annotation = |x, label: &str| Annotation::Vertical {
-            x,
-            label: label.into(),
-            colour: colours::PURPLE,
-        };
-        let mut throughput = Panel::new(Axis::from_zero("Requests a second"));
-        throughput.series = vec![series("succeeded", SeriesStyle::Area, |t| 1000.0 + t)];
-        throughput.annotations = vec![
-            annotation(12.4, "n2 leads"),
-            annotation(12.9, "n3 leads"),
-            annotation(13.3, "n1 leads"),
-        ];
-        let mut latency = Panel::new(Axis::logarithmic("Latency, ms"));
-        let with_gaps = |t: f64| if t == 12.0 { f64::NAN } else { t };
-        latency.series = vec![series("p99", SeriesStyle::Line, with_gaps)];
-        let (y, label, colour) = (25.0, "target".into(), colours::RED);
-        latency.annotations = vec![Annotation::Horizontal { y, label, colour }];
-        Figure {
-            title: "Mostly <embeds> & co".into(),
-            subtitle: String::new(),
-            x: Axis { label: "Seconds".into(), ..Axis::default() },
-            panels: vec![throughput, latency],
+    fn events(xs: impl IntoIterator<Item = i32>, description: &str) -> Vec<Event> {
+        let event =
+            |(number, x)| Event { x: f64::from(x), number, description: description.to_owned() };
+        (1..).zip(xs).map(event).collect()
+    }
+
+    #[test]
+    fn labels_stay_inside_and_do_not_overlap() {
+        for pitch in [1, 40, 100, 600] {
+            for description in ["crash", &"n".repeat(64)] {
+                let events = events((Y_LABELS_WIDTH..NARROW).step_by(pitch), description);
+                let labels = labels(&events, NARROW, |x| x as i32);
+                assert!(labels[0].span.start >= 0 && labels.last().unwrap().span.end <= NARROW);
+                assert!(labels.iter().tuple_windows().all(|(a, b)| a.span.end < b.span.start));
+                assert!(pitch < 100 || labels.len() == events.len(), "{pitch}");
+            }
         }
     }
 
     #[test]
-    fn text_is_escaped_and_labels_do_not_overlap() {
-        let svg = figure().svg();
-        assert!(svg.contains("Mostly &lt;embeds&gt; &amp; co"));
-        let height = |text: &str| {
-            let before = &svg[..svg.find(text).unwrap()];
-            let y = before.rsplit(" y=\"").next().unwrap().split('"').next().unwrap();
-            y.parse::<i32>().unwrap()
+    fn figure_without_values_is_drawn_and_its_text_is_escaped() {
+        let figure = Figure {
+            x: Axis::from_zero("Seconds"),
+            y: Axis::logarithmic("<b>"),
+            series: Vec::new(),
+            events: events([1], "<b>"),
         };
-        let lower = |text: &str| height(text) - height("n2 leads");
-        assert_eq!((lower("n3 leads"), lower("n1 leads")), (50, 100));
-    }
-
-    #[test]
-    fn figure_without_values_is_drawn() {
-        let mut figure = figure();
-        for panel in &mut figure.panels {
-            panel.series.iter_mut().for_each(|series| series.points.clear());
-            panel.annotations.clear();
-        }
-        assert!(figure.svg().contains("succeeded"));
-        figure.panels.clear();
-        assert!(figure.svg().contains("Mostly"));
+        let html = figure.html().into_string();
+        assert!(html.contains("1: &lt;b&gt;") && !html.contains("<b>"), "{html}");
     }
 
     #[test]
@@ -441,7 +364,8 @@ mod tests {
         assert_eq!(scale.key_points(10), [1.0, 2.0, 5.0, 10.0, 20.0]);
         let names = Axis::categorical("", vec!["crash".into(), "freeze".into()]);
         let ticks = names.scale([].into_iter()).key_points(10);
-        let labels: Vec<String> = ticks.into_iter().map(|tick| names.tick_label(tick)).collect();
+        let labels: Vec<String> =
+            ticks.into_iter().map(|tick| names.tick_label(tick, WIDE)).collect();
         assert_eq!(labels, ["crash", "freeze"]);
     }
 }

@@ -128,7 +128,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
-    report_file.write(|| report::bench::html(&report, &totals.slices.rows()))?;
+    report_file.write(|| report::bench::html(&report, &totals.slices()))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }

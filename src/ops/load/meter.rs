@@ -16,9 +16,13 @@ use super::series::{TimeBucket, TimeSeries};
 const FAILURE_KINDS_MAX: usize = 8;
 /// The timeline covers at most one day. Later requests count only in the totals.
 const TIMELINE_MAX: usize = 24 * 3600;
-/// Bucket width for charts of short runs. They cover at most two minutes.
-pub const SLICE: Duration = Duration::from_millis(100);
-const SLICES_MAX: usize = 1200;
+/// The bucket lengths from which a chart chooses, in milliseconds. The last one is enough for ten days.
+const SLICE_MS: [u64; 14] =
+    [5, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 30_000, 120_000, 600_000, 7_200_000];
+const SLICES_MAX: usize = 128;
+const SLICES_MIN: u64 = 4;
+/// With fewer requests in an average slice, a chart would show only noise.
+const SLICE_REQUESTS_MIN: u64 = 3;
 
 /// Counts for one server.
 #[derive(Debug, Clone)]
@@ -77,7 +81,8 @@ pub struct LoadStats {
     /// Statistics keyed by server index.
     pub per_server: BTreeMap<usize, ServerStats>,
     pub seconds: TimeSeries,
-    pub slices: TimeSeries,
+    /// One series for each of `SLICE_MS`.
+    slices: [TimeSeries; SLICE_MS.len()],
     /// The first few distinct failures, and how often each occurred.
     pub failures: BTreeMap<String, u64>,
     last_success: Instant,
@@ -121,12 +126,13 @@ impl LoadMeter {
     pub fn live(&self) -> LiveStats {
         let mut totals = self.0.lock();
         let now = clock::now();
-        totals.advance(now);
+        let elapsed = now.saturating_duration_since(totals.started);
+        totals.seconds.advance(elapsed);
         LiveStats {
             ok: totals.counts.ok,
             failed: totals.counts.failed,
             last: totals.seconds.last_closed().cloned(),
-            elapsed: now.saturating_duration_since(totals.started),
+            elapsed,
         }
     }
 
@@ -147,7 +153,7 @@ impl LoadStats {
             send_delay: LatencyHistogram::new(3),
             per_server: BTreeMap::new(),
             seconds: TimeSeries::new(Duration::from_secs(1), TIMELINE_MAX),
-            slices: TimeSeries::new(SLICE, SLICES_MAX),
+            slices: SLICE_MS.map(|ms| TimeSeries::new(Duration::from_millis(ms), SLICES_MAX)),
             failures: BTreeMap::new(),
             last_success: started,
             last_completed: started,
@@ -155,14 +161,13 @@ impl LoadStats {
         }
     }
 
-    fn advance(&mut self, now: Instant) {
-        let elapsed = now.saturating_duration_since(self.started);
-        self.seconds.advance(elapsed);
-        self.slices.advance(elapsed);
+    fn series(&mut self) -> impl Iterator<Item = &mut TimeSeries> {
+        self.slices.iter_mut().chain([&mut self.seconds])
     }
 
     fn record(&mut self, sample: &Sample) {
-        self.advance(sample.completed);
+        let elapsed = sample.completed.saturating_duration_since(self.started);
+        self.series().for_each(|series| series.advance(elapsed));
         self.last_completed = self.last_completed.max(sample.completed);
         self.bytes += sample.bytes as u64;
         self.counts.add(sample);
@@ -174,8 +179,7 @@ impl LoadStats {
             if let Some(server) = server {
                 server.failed += 1;
             }
-            self.seconds.failure();
-            self.slices.failure();
+            self.series().for_each(TimeSeries::failure);
             if self.failures.len() < FAILURE_KINDS_MAX || self.failures.contains_key(cause) {
                 *self.failures.entry(cause.clone()).or_default() += 1;
             }
@@ -188,12 +192,20 @@ impl LoadStats {
         }
         self.latency.record(latency);
         self.service.record(sample.completed.saturating_duration_since(sample.sent));
-        self.seconds.success(latency);
-        self.slices.success(latency);
+        self.series().for_each(|series| series.success(latency));
         // Clients may report slightly out of order.
         let gap = sample.completed.saturating_duration_since(self.last_success);
         self.gap_max = self.gap_max.max(gap);
         self.last_success = self.last_success.max(sample.completed);
+    }
+
+    /// Returns the whole run in the shortest buckets that suit its length and its number of requests.
+    pub fn slices(&self) -> Vec<TimeBucket> {
+        let requests = self.counts.ok + self.counts.failed;
+        let count_max = (requests / SLICE_REQUESTS_MIN).clamp(SLICES_MIN, SLICES_MAX as u64) as u32;
+        let [finer @ .., coarsest] = &self.slices;
+        let fitting = finer.iter().find(|series| self.duration() < series.interval() * count_max);
+        fitting.unwrap_or(coarsest).rows()
     }
 
     /// Returns the time from the start until the last request ended.
@@ -247,8 +259,22 @@ mod tests {
         assert_eq!(totals.longest_gap(), Duration::from_millis(2400));
         assert_eq!(totals.duration(), Duration::from_millis(2600));
         assert_eq!((totals.per_server[&1].ok, totals.per_server[&1].failed), (1, 1));
-        assert_eq!(totals.slices.rows().len(), 27);
         assert_eq!(totals.failures, [("down".to_owned(), 1)].into());
+    }
+
+    #[test]
+    fn slices_cover_a_run_of_any_length() {
+        for duration_ms in [70, 900, 3800, 8930, 60_000, 3_600_000] {
+            let meter = LoadMeter::default();
+            for request in 1..=100 {
+                meter.record(sample(&meter, duration_ms * request / 100, 0, Outcome::Extracted, 0));
+            }
+            let slices = meter.totals().slices();
+            let covered_s: f64 = slices.iter().map(|slice| slice.length_s).sum();
+            assert!((covered_s - duration_ms as f64 / 1e3).abs() < 1e-6, "{slices:?}");
+            assert_eq!(slices.iter().map(|slice| slice.ok).sum::<u64>(), 100);
+            assert!(slices.len() >= 10, "{slices:?}");
+        }
     }
 
     #[test]

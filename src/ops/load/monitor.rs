@@ -1,10 +1,12 @@
 //! Tracks the leaders and the failed nodes during a load test. Begin with [`LeaderMonitor::watch`].
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::failover::Timeline;
+use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::clock::{self, Instant};
 
 use crate::client::histories::HistoryCollector;
@@ -52,6 +54,8 @@ enum Liveness {
 pub struct LeaderMonitor {
     /// The node name of each server, in the order of the servers. `None` if unknown.
     names: Vec<Option<String>>,
+    /// The address at which the cluster lists each server, by its index.
+    addresses: BTreeMap<usize, String>,
     pub first_term: Option<u64>,
     last_term: Option<u64>,
     leader_term: Option<u64>,
@@ -130,6 +134,12 @@ impl LeaderMonitor {
         known.unwrap_or_else(|| client.servers().nth(server).address().to_owned())
     }
 
+    /// Returns the address at which the cluster lists the node, or else the one that `client` uses.
+    pub fn address(&self, client: &Client, server: usize) -> String {
+        let known = self.addresses.get(&server).cloned();
+        known.unwrap_or_else(|| client.servers().nth(server).address().to_owned())
+    }
+
     /// Takes the `status` that `server` has just returned for a request that was sent at `sent`.
     fn observe(
         &mut self,
@@ -158,6 +168,10 @@ impl LeaderMonitor {
         }
         if let Some(node) = &status.node {
             self.names[server] = Some(node.to_string());
+        }
+        if let Some(own) = status.own() {
+            let endpoint = Endpoint { host: own.ip.clone(), port: own.http_port };
+            self.addresses.insert(server, endpoint.to_string());
         }
         if let Some(leader) = &status.leader_id {
             self.record_leader(leader.as_str(), status.term);

@@ -63,6 +63,9 @@ pub struct BenchReport {
     /// The names of the nodes, in the order of `servers`.
     pub nodes: Vec<String>,
     pub servers: Vec<String>,
+    /// Where other machines reach `servers`. The load reaches a node on its own machine at 127.0.0.1.
+    #[serde(skip)]
+    pub addresses: Vec<String>,
     /// True if Ctrl-C ended the run early.
     pub interrupted: bool,
     /// Why the run ended early, if the cluster was unreachable or had no quorum.
@@ -169,6 +172,9 @@ impl BenchReport {
             local,
             nodes: (0..client.servers().len()).map(|server| monitor.name(client, server)).collect(),
             servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
+            addresses: (0..client.servers().len())
+                .map(|server| monitor.address(client, server))
+                .collect(),
             interrupted,
             outage: client.outage().map(ToString::to_string),
             failures: totals.failures.clone(),

@@ -11,6 +11,9 @@ use super::histogram::LatencyHistogram;
 pub struct TimeBucket {
     /// Start of the bucket, in seconds since measurement started.
     pub t_s: f64,
+    /// The last bucket of a run is shorter than the others.
+    #[serde(skip)]
+    pub length_s: f64,
     pub ok: u64,
     pub failed: u64,
     pub p50_ms: Option<f64>,
@@ -41,11 +44,13 @@ impl TimeSeries {
     pub(crate) fn advance(&mut self, elapsed: Duration) {
         let current = (elapsed.as_nanos() / self.interval.as_nanos().max(1)) as usize;
         while self.closed.len() < current.min(self.rows_max) {
-            self.closed.push(self.snapshot());
+            self.closed
+                .push(TimeBucket { length_s: self.interval.as_secs_f64(), ..self.snapshot() });
             let t_s = self.interval.as_secs_f64() * self.closed.len() as f64;
             self.open = TimeBucket { t_s, ..TimeBucket::default() };
             self.latencies.clear();
         }
+        self.open.length_s = self.open.length_s.max(elapsed.as_secs_f64() - self.open.t_s);
     }
 
     pub(crate) fn success(&mut self, latency: Duration) {
@@ -55,6 +60,10 @@ impl TimeSeries {
 
     pub(crate) fn failure(&mut self) {
         self.open.failed += 1;
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        self.interval
     }
 
     pub(super) fn last_closed(&self) -> Option<&TimeBucket> {

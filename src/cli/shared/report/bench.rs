@@ -2,26 +2,21 @@
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
-use stegcluster_api::failover::format_ms;
+use stegcluster_api::failover::{Times, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
-use stegcluster_ops::load::meter::SLICE;
-use stegcluster_ops::load::report::{NodeLossReport, NodeReport};
+use stegcluster_ops::load::report::NodeReport;
 use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::frame::facts;
+use stegcluster_report::plot::Event;
 
-use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, slowest_failover, table};
-
-/// Maximum run length, in seconds, that is plotted in slices.
-const SLICED_S_MAX: f64 = 30.0;
-/// With fewer requests in an average slice, its percentiles would mean nothing.
-const SLICE_REQUESTS_MIN: f64 = 10.0;
+use super::chart::Chart;
+use super::{Criterion, Page, Run, slowest_failover, table, time_cell};
 
 /// The monitor notices a failed leader at most this many seconds after its fault.
 const SAME_FAULT_S_MAX: f64 = 1.0;
 
-/// Returns the page. `slices` has the results in short buckets, which the chart of a short run uses.
+/// Returns the page. `slices` has the buckets of the chart.
 pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     let failed = report.counts.failed;
     let verdict = match (failed, report.requests) {
@@ -36,51 +31,38 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         ),
         _ => verdict,
     };
-    let latency = &report.latency_ms;
-    let mut findings = vec![
-        format!(
-            "The cluster completed {:.1} requests per second, for {:.1} s. Half of them took at most {}, \
-             90 % at most {} and 99 % at most {}. The slowest took {}, and the mean was {}.",
-            report.throughput_rps,
-            report.duration_s,
-            format_ms(latency.p50),
-            format_ms(latency.p90),
-            format_ms(latency.p99),
-            format_ms(latency.max),
-            format_ms(latency.mean)
-        ),
-        format!(
-            "The longest time without a successful request was {}. The cluster held {}.",
-            format_ms(report.max_gap_ms),
-            counted(report.elections, "election")
-        ),
-    ];
+    let mut findings = Vec::new();
     if report.counts.no_record > 0 {
         let embeds = counted(report.counts.no_record, "embed");
         findings.push(format!("{embeds} made no record, because the node had no quorum."));
     }
     if !report.node_losses.is_empty() {
-        let nodes = report.node_losses.iter().map(|loss| &loss.node).unique().join(", ");
-        findings.push(format!(
-        "During the run, {nodes} stopped responding at least once. A load test does not look for lost records; \
-         failover-drill does."
-    ));
+        let caution = "A node stopped responding. Only failover-drill looks for lost records.";
+        findings.push(caution.to_owned());
     }
     if report.interrupted {
         findings.push("The run was interrupted, so it is shorter than planned.".to_owned());
     }
     findings.extend(report.outage.iter().map(|cause| format!("The run ended early: {cause}")));
+    let incidents = incidents(report);
+    let event = |(number, it): (usize, &Incident)| Event {
+        x: it.t_s,
+        number,
+        description: it.description.clone(),
+    };
+    let events = (1..).zip(&incidents).map(event).collect();
     let page = Page {
         title: "Load test",
         is_passed: failed == 0 && report.requests > 0 && !report.fell_behind,
         verdict,
         findings,
+        figures: figures(report),
         run: Run {
             started_unix_ms: report.started_unix_ms,
             version: &report.version,
             is_temporary: report.local,
             nodes: &report.nodes,
-            servers: &report.servers,
+            servers: &report.addresses,
             load: describe_load(report),
         },
         criteria: vec![
@@ -93,59 +75,90 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
                     .collect_vec(),
             ),
         ],
-        results: nodes(report),
-        chart: chart(report, slices),
+        chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
+        results: html! { (incident_table(&incidents)) (nodes(report)) },
         details: details(report),
     };
     page.html()
 }
 
+fn figures(report: &BenchReport) -> Vec<(&'static str, String)> {
+    vec![
+        ("Requests per second", format!("{:.1}", report.throughput_rps)),
+        ("Mean response", format_ms(report.latency_ms.mean)),
+        ("Median", format_ms(report.latency_ms.p50)),
+        ("99 % within", format_ms(report.latency_ms.p99)),
+        ("Longest gap", format_ms(report.max_gap_ms)),
+        ("Elections", report.elections.to_string()),
+    ]
+}
+
 fn describe_load(report: &BenchReport) -> String {
     let clients = counted(report.clients, "client");
     let mode = &report.mode;
+    let duration = format_ms(report.duration_s * 1e3);
     match report.rate_rps {
         Some(rate) => format!(
             "{rate} requests ({mode}) were due in each second, from up to {clients}. A response time \
-             counts from when its request was due."
+             counts from when its request was due. The run took {duration}."
         ),
         None => format!(
             "{clients} sent requests ({mode}), each after its previous response. A response time counts \
-             from when its request was sent."
+             from when its request was sent. The run took {duration}."
         ),
     }
 }
 
-fn chart<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Chart<'a> {
-    let requests_per_slice = report.requests as f64 / slices.len().max(1) as f64;
-    let is_dense = report.duration_s <= SLICED_S_MAX && requests_per_slice >= SLICE_REQUESTS_MIN;
-    let is_sliced = is_dense || report.timeline.len() <= 2;
-    let (buckets, bucket_s) =
-        if is_sliced { (slices, SLICE.as_secs_f64()) } else { (&report.timeline[..], 1.0) };
-    // The run ends within the last bucket, whose rate would be too low.
-    let whole = buckets.partition_point(|bucket| bucket.t_s + bucket_s <= report.duration_s);
-    let changes =
-        report.leader_changes.iter().filter(|it| (0.0..=report.duration_s).contains(&it.t_s));
-    let events = changes.map(|change| Event {
-        t_s: change.t_s,
-        kind: EventKind::NewLeader,
-        label: format!("{} leads", change.leader),
-    });
-    let fault = |t_s, label| Event { t_s, kind: EventKind::Fault, label };
-    let failovers =
-        report.leader_changes.iter().filter_map(|it| it.fault_t_s.zip(it.measurement.0.as_ref()));
-    let is_explained = |loss: &&NodeLossReport| {
-        failovers.clone().any(|(t_s, it)| {
-            it.old_leader.as_str() == loss.node && (t_s - loss.t_s).abs() < SAME_FAULT_S_MAX
-        })
+/// A failover, or the loss of a node that caused none.
+struct Incident {
+    /// When it began, in seconds since the start of the run.
+    t_s: f64,
+    description: String,
+    times: Times,
+}
+
+/// Returns the incidents during the run, sorted by time.
+fn incidents(report: &BenchReport) -> Vec<Incident> {
+    let mut incidents = Vec::new();
+    let mut losses = report.node_losses.clone();
+    for change in &report.leader_changes {
+        let t_s = change.fault_t_s.unwrap_or(change.t_s);
+        if let Some(timeline) = &change.measurement.0 {
+            losses.retain(|loss| {
+                loss.node != timeline.old_leader.as_str()
+                    || (t_s - loss.t_s).abs() >= SAME_FAULT_S_MAX
+            });
+        }
+        let description = match change.measurement.steps().first() {
+            Some(fault) => format!("{}, {} leads", fault.label, change.leader),
+            None => format!("{} leads", change.leader),
+        };
+        incidents.push(Incident { t_s, description, times: change.measurement.times() });
+    }
+    for loss in losses {
+        let description = format!("{} is silent", loss.node);
+        incidents.push(Incident { t_s: loss.t_s, description, times: Times::default() });
+    }
+    incidents.retain(|it| (0.0..=report.duration_s).contains(&it.t_s));
+    incidents.sort_by(|a, b| a.t_s.total_cmp(&b.t_s));
+    incidents
+}
+
+fn incident_table(incidents: &[Incident]) -> Markup {
+    let row = |(number, it): (usize, &Incident)| {
+        vec![
+            number.to_string(),
+            format!("{:.1}\u{a0}s", it.t_s),
+            it.description.clone(),
+            time_cell(it.times.elected_ms),
+            time_cell(it.times.pause_ms),
+        ]
     };
-    let losses = report.node_losses.iter().filter(|loss| !is_explained(loss));
-    let faults = (failovers
-        .clone()
-        .filter_map(|(t_s, it)| Some(fault(t_s, it.steps.first()?.label.clone()))))
-    .chain(losses.map(|loss| fault(loss.t_s, format!("{} is silent", loss.node))))
-    .filter(|event| (0.0..=report.duration_s).contains(&event.t_s));
-    let buckets = if whole == 0 { buckets } else { &buckets[..whole] };
-    Chart { buckets, bucket_s, rate_rps: report.rate_rps, events: faults.chain(events).collect() }
+    html! {
+        @if !incidents.is_empty() {
+            (table(&["#", "At", "Event", "Elected", "Pause"], (1..).zip(incidents).map(row)))
+        }
+    }
 }
 
 fn details(report: &BenchReport) -> Markup {
@@ -165,6 +178,7 @@ fn details(report: &BenchReport) -> Markup {
             ("Failed", "The request got no successful response, even after its retries on other nodes."),
             ("Median", "Half of the successful requests took at most this long, with their retries."),
             ("99 %", "All but one in a hundred took at most this long."),
+            ("Longest gap", "The longest time in which no request succeeded."),
             ("Pause", "In a failover, the time until the new leader's first commit. A client may wait longer."),
         ]))
     }
@@ -174,7 +188,7 @@ fn nodes(report: &BenchReport) -> Markup {
     let row = |(name, node): (&String, &NodeReport)| {
         let latency = &node.latency_ms;
         let counts = [name.clone(), node.ok.to_string(), node.failed.to_string()];
-        counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(format_ms)).collect()
+        counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(time_cell)).collect()
     };
     table(
         &["Node", "Succeeded", "Failed", "Median", "99 %", "Slowest"],
@@ -188,24 +202,8 @@ mod tests {
 
     use super::*;
 
-    fn buckets(count: usize, length_s: f64, ok: u64) -> Vec<TimeBucket> {
-        let bucket =
-            |n: usize| TimeBucket { t_s: n as f64 * length_s, ok, ..TimeBucket::default() };
-        (0..count).map(bucket).collect()
-    }
-
     fn report(duration_s: f64) -> BenchReport {
-        let timeline = buckets(duration_s.ceil() as usize, 1.0, 500);
-        let requests = timeline.len() as u64 * 500;
-        BenchReport { duration_s, requests, timeline, ..BenchReport::default() }
-    }
-
-    #[test]
-    fn short_runs_use_whole_slices() {
-        let short = report(3.04);
-        assert_eq!(chart(&short, &buckets(31, 0.1, 50)).buckets.len(), 30);
-        let slow = BenchReport { requests: 31, ..short };
-        assert_eq!(chart(&slow, &buckets(31, 0.1, 1)).buckets.len(), 3);
+        BenchReport { duration_s, requests: 4500, ..BenchReport::default() }
     }
 
     #[test]

@@ -1,105 +1,109 @@
-//! Plots the requests of a run over time, with its faults and its new leaders. Begin with [`Chart`].
+//! Plots the requests of a run over time, with its faults. Begin with [`Chart`].
 
+use maud::{Markup, html};
 use stegcluster_ops::load::series::TimeBucket;
-use stegcluster_report::plot::{
-    Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours,
-};
-
-/// With more events than this, their labels would cover the chart, so only their lines are drawn.
-const LABELS_MAX: usize = 24;
+use stegcluster_report::plot::{Axis, Colour, Event, Figure, Series, SeriesStyle, colours};
 
 /// What a chart shows.
 pub(super) struct Chart<'a> {
-    /// Contiguous, and all of the same length.
+    /// Contiguous, from the start of the run to its end.
     pub buckets: &'a [TimeBucket],
-    /// The length of a bucket, in seconds.
-    pub bucket_s: f64,
     /// The rate of an open loop, in requests per second.
     pub rate_rps: Option<f64>,
+    /// Their x is in seconds since the start of the run.
     pub events: Vec<Event>,
 }
 
-/// Something that happened `t_s` seconds after the start of the run.
-pub(super) struct Event {
-    pub t_s: f64,
-    pub kind: EventKind,
-    pub label: String,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum EventKind {
-    Fault,
-    NewLeader,
-}
-
 impl Chart<'_> {
-    /// Returns an `<svg>` element, whose text is escaped.
-    pub fn svg(&self) -> String {
-        let figure = Figure {
-            title: "Requests over time".to_owned(),
-            subtitle:
-                "A dashed line marks each fault (orange-red) and each elected leader (purple)."
-                    .to_owned(),
-            x: Axis { label: "Seconds since the start".to_owned(), ..Axis::default() },
-            panels: vec![self.throughput(), self.latency()],
-        };
-        figure.svg()
+    pub fn html(&self) -> Markup {
+        html! {
+            figure {
+                (self.throughput().html())
+                (self.latency().html())
+                @if !self.events.is_empty() {
+                    figcaption { "Each dashed line is a numbered row of the table below." }
+                }
+            }
+        }
     }
 
-    fn throughput(&self) -> Panel {
-        let mut panel = Panel::new(Axis::from_zero("Requests per second"));
-        let rate = |count: u64| count as f64 / self.bucket_s;
-        panel
-            .series
-            .push(self.series("succeeded", colours::BLUE, SeriesStyle::Area, |it| rate(it.ok)));
+    fn throughput(&self) -> Figure {
+        let succeeded = self.rates(|bucket| bucket.ok);
+        let mut series = vec![self.steps("succeeded", colours::BLUE, SeriesStyle::Area, succeeded)];
         if self.buckets.iter().any(|bucket| bucket.failed > 0) {
-            panel
-                .series
-                .push(self.series("failed", colours::RED, SeriesStyle::Area, |it| rate(it.failed)));
+            let failed = self.rates(|bucket| bucket.failed);
+            series.push(self.steps("failed", colours::RED, SeriesStyle::Area, failed));
         }
-        if let Some(y) = self.rate_rps {
-            let label = format!("due: {y} a second");
-            panel.annotations.push(Annotation::Horizontal { y, label, colour: colours::GREY });
+        if let Some(rate) = self.rate_rps {
+            series.insert(
+                0,
+                self.steps("due", colours::GREY, SeriesStyle::Line, std::iter::repeat(rate)),
+            );
         }
-        let has_labels = self.events.len() <= LABELS_MAX;
-        for event in &self.events {
-            panel.annotations.push(event.line(if has_labels { &event.label } else { "" }));
-        }
-        panel
+        self.figure(Axis::from_zero("Requests per second"), series)
     }
 
-    fn latency(&self) -> Panel {
-        let mut panel = Panel::new(Axis::logarithmic("Response time in ms (logarithmic)"));
+    fn latency(&self) -> Figure {
         // A bucket without responses is NaN, which leaves a gap in the line.
         let line = |name, colour, ms: fn(&TimeBucket) -> Option<f64>| {
-            self.series(name, colour, SeriesStyle::Line, |bucket| ms(bucket).unwrap_or(f64::NAN))
+            let values = self.buckets.iter().map(|bucket| ms(bucket).unwrap_or(f64::NAN));
+            self.steps(name, colour, SeriesStyle::Line, values)
         };
-        panel.series = vec![
+        let series = vec![
             line("slowest", colours::ORANGE, |bucket| bucket.max_ms),
             line("median", colours::GREEN, |bucket| bucket.p50_ms),
         ];
-        panel.annotations = self.events.iter().map(|event| event.line("")).collect();
-        panel
+        self.figure(Axis::logarithmic("Response time in ms (logarithmic)"), series)
     }
 
-    fn series(
+    fn figure(&self, y: Axis, series: Vec<Series>) -> Figure {
+        Figure {
+            x: Axis::from_zero("Seconds since the start"),
+            y,
+            series,
+            events: self.events.clone(),
+        }
+    }
+
+    /// Returns `count` per second for each bucket. If the last bucket is less than half as long as
+    /// the others, it is too short for a rate of its own, and includes the bucket before it.
+    fn rates(&self, count: fn(&TimeBucket) -> u64) -> impl Iterator<Item = f64> {
+        let buckets = self.buckets;
+        (0..buckets.len()).map(move |index| {
+            let is_short = buckets[index].length_s < buckets[0].length_s / 2.0;
+            let first = if is_short { index - 1 } else { index };
+            let window = &buckets[first..=index];
+            let length_s: f64 = window.iter().map(|bucket| bucket.length_s).sum();
+            window.iter().map(count).sum::<u64>() as f64 / length_s
+        })
+    }
+
+    /// Returns a series that holds each of `values` for the length of its bucket.
+    fn steps(
         &self,
         name: &str,
         colour: Colour,
         style: SeriesStyle,
-        y: impl Fn(&TimeBucket) -> f64,
+        values: impl Iterator<Item = f64>,
     ) -> Series {
-        let points = self.buckets.iter().map(|it| (it.t_s + self.bucket_s / 2.0, y(it))).collect();
+        let steps = self.buckets.iter().zip(values);
+        let points = steps.flat_map(|(it, y)| [(it.t_s, y), (it.t_s + it.length_s, y)]).collect();
         Series { name: name.into(), colour, style, points }
     }
 }
 
-impl Event {
-    fn line(&self, label: &str) -> Annotation {
-        let colour = match self.kind {
-            EventKind::Fault => colours::RED,
-            EventKind::NewLeader => colours::PURPLE,
-        };
-        Annotation::Vertical { x: self.t_s, label: label.to_owned(), colour }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chart_covers_the_whole_run_and_its_short_last_bucket_does_not_dip() {
+        let bucket = |t_s, length_s, ok| TimeBucket { t_s, length_s, ok, ..TimeBucket::default() };
+        let buckets = [bucket(0.0, 1.0, 100), bucket(1.0, 0.25, 25)];
+        let chart = Chart { buckets: &buckets, rate_rps: None, events: Vec::new() };
+        assert_eq!(
+            chart.throughput().series[0].points,
+            [(0.0, 100.0), (1.0, 100.0), (1.0, 100.0), (1.25, 100.0)]
+        );
     }
 }

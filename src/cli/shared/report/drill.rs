@@ -8,20 +8,21 @@ use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_report::frame::facts;
+use stegcluster_report::plot::Event;
 
-use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, slowest_failover, table};
+use super::chart::Chart;
+use super::{Criterion, Page, Run, slowest_failover, table, time_cell};
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
     leader, puts all writes in order. The drill breaks a node on purpose while clients write, and the \
     others must then elect a new leader. This is called a failover. At the end, the drill looks on every \
     node for each record whose write was acknowledged, that is, confirmed to its client.";
 
+const TRANSFERS: &str = "Between faults, the drill transfers leadership until every voter has failed once. \
+    So a row may begin with another leader than the one that the row above elected.";
+
 const COLUMNS: [(&str, &str); 5] = [
-    (
-        "Leader",
-        "The leader before the fault, and after it. Between faults, the drill transfers leadership until every voter has failed once.",
-    ),
+    ("Leader", "The leader before the fault, and after it."),
     ("Elected", "From the fault until another node had won the election."),
     (
         "Pause",
@@ -52,7 +53,14 @@ pub fn html(report: &DrillReport) -> String {
         title: "Failover drill",
         is_passed: report.verdict() == Verdict::Passed,
         verdict: verdict.to_owned(),
-        findings: findings(report),
+        findings: report
+            .summary
+            .examples
+            .iter()
+            .chain(&report.summary.unfinished)
+            .cloned()
+            .collect(),
+        figures: figures(report),
         run: Run {
             started_unix_ms: report.started_unix_ms,
             version: report.config.version,
@@ -65,49 +73,26 @@ pub fn html(report: &DrillReport) -> String {
             Criterion::failed_requests(failed, counts.ok + failed),
             election_criterion(&report.iterations),
         ],
-        results: results(report),
         chart: chart(report),
+        results: results(report),
         details: details(report),
     };
     page.html()
 }
 
-/// Says what failed, for how long, and whether anything was lost.
-fn findings(report: &DrillReport) -> Vec<String> {
+fn figures(report: &DrillReport) -> Vec<(&'static str, String)> {
     let summary = &report.summary;
-    let kinds =
-        summary.by_fault.iter().map(|(fault, stats)| format!("{} × {fault}", stats.iterations));
-    let mut findings = Vec::new();
-    if !report.iterations.is_empty() {
-        findings.push(format!(
-            "The drill caused {} on purpose: {}.",
-            counted(report.iterations.len(), "fault"),
-            kinds.format(", ")
-        ));
-    }
-    let pause_ms = summary.times["pause_ms"].max;
-    if pause_ms.is_some() {
-        findings.push(format!(
-            "The longest pause without a successful write was {}.",
-            format_ms(pause_ms)
-        ));
-    }
-    findings.push(match summary.acked {
-        0 => "No record was checked.".to_owned(),
-        acked => format!(
-            "The clients and the drill itself had {acked} records acknowledged. Of these, {} were lost, and {} were stored twice.",
-            summary.lost, summary.duplicated
-        ),
-    });
-    let failed = summary.counts.failed;
-    if report.config.plan.clients > 0 {
-        findings.push(format!(
-            "{failed} of the clients' {} requests failed.",
-            failed + summary.counts.ok
-        ));
-    }
-    findings.extend(summary.examples.iter().chain(&summary.unfinished).cloned());
-    findings
+    let has_load = report.config.plan.clients > 0;
+    let failed = if has_load { summary.counts.failed.to_string() } else { "-".to_owned() };
+    let lost = if summary.acked == 0 { "-".to_owned() } else { summary.lost.to_string() };
+    vec![
+        ("Faults", report.iterations.len().to_string()),
+        ("Slowest election", format_ms(summary.times["elected_ms"].max)),
+        ("Longest pause", format_ms(summary.times["pause_ms"].max)),
+        ("Failed requests", failed),
+        ("Records checked", summary.acked.to_string()),
+        ("Records lost", lost),
+    ]
 }
 
 fn describe_load(report: &DrillReport) -> String {
@@ -133,30 +118,21 @@ pub fn election_criterion(iterations: &[IterationReport]) -> Criterion {
 }
 
 fn chart(report: &DrillReport) -> Chart<'_> {
-    let mut events = Vec::new();
-    for (number, iteration) in (1..).zip(&report.iterations) {
-        let label = format!("{number}: {}", iteration.fault);
-        events.push(Event { t_s: iteration.t_s, kind: EventKind::Fault, label });
-        if let Some((leader, after_ms)) =
-            iteration.new_leader.as_ref().zip(iteration.measurement.times().elected_ms)
-        {
-            let t_s = iteration.t_s + after_ms / 1e3;
-            events.push(Event {
-                t_s,
-                kind: EventKind::NewLeader,
-                label: format!("{leader} leads"),
-            });
-        }
-    }
-    // The last bucket is incomplete.
-    let buckets = report.timeline.split_last().map_or(&[][..], |(_, whole)| whole);
-    let bucket_s = report.timeline.get(1).map_or(1.0, |second| second.t_s);
-    Chart { buckets, bucket_s, rate_rps: None, events }
+    let event = |(number, it): (usize, &IterationReport)| Event {
+        x: it.t_s,
+        number,
+        description: it.fault.to_owned(),
+    };
+    let events = (1..).zip(&report.iterations).map(event).collect();
+    Chart { buckets: &report.timeline, rate_rps: None, events }
 }
 
 fn results(report: &DrillReport) -> Markup {
     let header = [&["#", "Fault"][..], &COLUMNS.map(|(name, _)| name)].concat();
-    table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it)))
+    html! {
+        (table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it))))
+        @if report.iterations.len() > 1 { p class="quiet" { (TRANSFERS) } }
+    }
 }
 
 fn details(report: &DrillReport) -> Markup {
@@ -180,10 +156,10 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
     vec![
         number.to_string(),
         iteration.fault.to_owned(),
-        format!("{} → {new_leader}", iteration.old_leader),
-        format_ms(times.elected_ms),
-        format_ms(times.pause_ms),
-        format_ms(times.caught_up_ms),
+        format!("{}\u{a0}→\u{a0}{new_leader}", iteration.old_leader),
+        time_cell(times.elected_ms),
+        time_cell(times.pause_ms),
+        time_cell(times.caught_up_ms),
         iteration.failed.to_string(),
     ]
 }
@@ -279,8 +255,8 @@ mod tests {
             "stegcluster 1.2.3",
             "Temporary",
             "n1 at http://10.0.0.1:8081",
-            "<td>1234 ms",
-            "n2 leads",
+            "<td>1234\u{a0}ms",
+            "1: crash",
             "Writes paused for 30 ms.",
             "<details>",
         ] {
@@ -296,8 +272,8 @@ mod tests {
         let page = html(&report(iterations, true));
         assert_eq!(page.matches("class=\"diagram\"").count(), 1);
         assert!(page.contains("step by step: fault 2 (crash)"), "{page}");
-        let (beginning, _) = page.split_once("<h2>").unwrap();
-        assert!(beginning.contains("<td>90 ms") && beginning.contains("<svg"), "{beginning}");
+        let (beginning, _) = page.split_once("<table").unwrap();
+        assert!(beginning.contains("<dd>90 ms") && beginning.contains("<svg"), "{beginning}");
     }
 
     #[test]
@@ -311,14 +287,17 @@ mod tests {
         assert_eq!(is_met(&[Some(20.0), None]), Some(false));
 
         let mut slow = report(vec![failover(Some(130.0))], true);
-        assert!(html(&slow).contains("<h1>Failover drill: passed"));
+        let page = html(&slow);
+        let (verdict, rest) = page.split_once("</header>").unwrap();
+        assert!(verdict.contains("<header class=\"good\"><h1>Failover drill: passed"), "{page}");
+        assert!(!verdict.contains("not met") && rest.contains("Criterion not met"), "{page}");
         let mut unchecked = slow.clone();
         unchecked.summary.acked = 0;
         assert!(!html(&unchecked).contains("no record was lost"));
         slow.summary.lost = 1;
         assert!(
             html(&slow).contains("<h1>Failover drill: failed")
-                && html(&slow).contains("1 were lost")
+                && html(&slow).contains("Records lost</dt><dd>1<")
         );
     }
 }

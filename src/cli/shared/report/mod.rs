@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use maud::{Markup, PreEscaped, html};
+use maud::{Markup, html};
 use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_report::diagram;
@@ -68,13 +68,15 @@ struct Page<'a> {
     is_passed: bool,
     /// The result in a few words.
     verdict: String,
-    /// The sentences below the verdict.
+    /// The sentences below the verdict. An ordinary run has none.
     findings: Vec<String>,
+    /// The name and the value of each key figure.
+    figures: Vec<(&'static str, String)>,
     run: Run<'a>,
     criteria: Vec<Criterion>,
-    /// The table with which the page begins.
-    results: Markup,
     chart: Chart<'a>,
+    /// The tables below the chart.
+    results: Markup,
     /// The sections that only this kind of run has.
     details: Markup,
 }
@@ -141,13 +143,16 @@ impl Page<'_> {
             header class=[self.is_passed.then_some("good")] {
                 h1 { (self.title) ": " (self.verdict) }
                 @for finding in &self.findings { p { (finding) } }
-                @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
-                    p { strong { "Not met: " } (missed.goal) "." }
-                }
             }
             main {
+                dl { @for (name, value) in &self.figures { div { dt { (name) } dd { (value) } } } }
+                @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
+                    div class="unmet" {
+                        p { strong { "Criterion not met: " } (missed.goal) ". " (missed.measured) "." }
+                    }
+                }
+                (self.chart.html())
                 (self.results)
-                figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
                 h2 { "The criteria of the deployment guide" }
                 (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
                 p class="quiet" { "These criteria change neither the verdict nor the exit code." }
@@ -204,7 +209,7 @@ fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>)
                 "one leader. An arrow is a message between two nodes, and the shaded band is the pause in writes."
             }
             div class="timeline" {
-                (diagram(timeline))
+                div class="scrolls" tabindex="0" { (diagram(timeline)) }
                 table {
                     @for step in &timeline.steps {
                         tr { td class="time" { (format_ms(step.at_ms)) } td { (step.sentence) } }
@@ -213,6 +218,11 @@ fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>)
             }
         }
     }
+}
+
+/// Formats a time for a table, where it must stay on one line.
+fn time_cell(ms: Option<f64>) -> String {
+    format_ms(ms).replace(' ', "\u{a0}")
 }
 
 fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup {

@@ -79,7 +79,7 @@ pub enum HttpError {
     NoToken { needed: Role },
     #[error("this node does not know this token")]
     UnknownToken,
-    #[error("this token has the role {has}; this route needs {needed}")]
+    #[error("this token has the role {has}; use a token with the role {needed}")]
     InsufficientRole { has: Role, needed: Role },
     #[error(
         "this web page is not from a node of this cluster; open the dashboard at an address that \

@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
-use stegcluster_api::ident::Term;
+use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits::EVENTS_HISTORY_MAX;
 use stegcluster_cluster::observe::events::{Event, EventKind, SequencedEvent};
 use stegcluster_cluster::observe::traffic::TrafficWatch;
@@ -22,8 +22,8 @@ use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 
 use super::error::HttpError;
-use super::{HttpResult, reply};
-use crate::service::Service;
+use super::{ClientService, HttpResult, reply};
+use crate::service::{Clearance, Service};
 
 /// Minimum interval between non-urgent `status` or `traffic` events, so that browsers do not redraw
 /// on every commit.
@@ -45,6 +45,13 @@ pub struct EventsQuery {
     traffic: Option<u8>,
 }
 
+/// The `visitor` event.
+#[derive(Serialize)]
+struct Visitor<'a> {
+    /// The member that has the client's IP address.
+    own_node: Option<&'a NodeName>,
+}
+
 type Frame = Result<Bytes, serde_json::Error>;
 
 /// Returns an event in the text format of the stream.
@@ -62,6 +69,10 @@ fn frame(name: &str, data: &impl Serialize, id: Option<String>) -> Frame {
 /// TrafficReport as JSON. It is sent every 100 ms if this node sent messages to others, and
 /// immediately for election messages.
 ///
+/// If the node serves records, mark and trace only to its own machine, a client on another machine
+/// first gets the event `visitor`. Its field `own_node` names the member that has the client's IP
+/// address, or is null.
+///
 /// `Last-Event-ID` is the `id` of the last change that the client received. The later changes are
 /// then sent first, and `history` is ignored.
 #[utoipa::path(
@@ -76,6 +87,7 @@ pub async fn events(
     headers: HeaderMap,
     query: EventsQuery,
     permit: ConnPermit,
+    connection: ClientService,
 ) -> HttpResult {
     let last = headers.get("last-event-id").and_then(|last| last.to_str().ok());
     let history = query.history.unwrap_or(0);
@@ -102,12 +114,24 @@ pub async fn events(
         stream::select(updates, comments),
         |(): &mut ()| stream::PollNext::Left,
     );
+    let all = stream::iter(visitor(&service, &connection)).chain(all);
     let stopped = service.deps().rt.token().clone().cancelled_owned();
     let mut response = reply::stream("text/event-stream", all.take_until(stopped), permit);
     reply::header(&mut response, "cache-control", "no-store");
     // Disable nginx's response buffering, which would delay events.
     reply::header(&mut response, "x-accel-buffering", "no");
     Ok(response)
+}
+
+/// Returns the `visitor` event, unless the client may use the private routes or could with a token.
+fn visitor(service: &Service, connection: &ClientService) -> Option<Frame> {
+    if service.clearance() != Clearance::Visitor || connection.context.access.requires_tokens() {
+        return None;
+    }
+    let status = service.status();
+    let client_ip = connection.client.ip().to_canonical();
+    let own = status.nodes.iter().find(|node| node.ip.parse() == Ok(client_ip));
+    Some(frame("visitor", &Visitor { own_node: own.map(|node| &node.id) }, None))
 }
 
 /// Streams `change` events, after replaying up to `history` past ones. If `last` (`Last-Event-ID`)

@@ -80,6 +80,9 @@ def text(packages, vendored=()):
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    uplot = ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot",
-             "src/server/http/dashboard/page/vendor/uPlot.LICENSE")
-    print(text(linked(sys.argv[1], "stegcluster"), [uplot]))
+    vendor = "src/server/http/dashboard/page/vendor"
+    vendored = [
+        ("client-zip 2.5.1: MIT; https://github.com/Touffy/client-zip", f"{vendor}/client-zip.LICENSE"),
+        ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot", f"{vendor}/uPlot.LICENSE"),
+    ]
+    print(text(linked(sys.argv[1], "stegcluster"), vendored))

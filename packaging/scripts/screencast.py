@@ -194,7 +194,7 @@ def trace(binary):
     with running_node(binary) as node, open_page(f"http://{node.address}/#/trace", 1280, 860) as page:
         node.make_leak()
         page.set_input_files("#trace-image input", node.directory / "leak.jpg")
-        page.wait_for_selector("#trace-result")
+        page.wait_for_selector(".traced")
         save(screenshot(page).crop((0, 0, 1280, 670)), "trace.jpg", quality=78)
 
 

@@ -36,17 +36,8 @@ impl Exposure {
 }
 
 /// The routes below `/api` that neither reveal nor record a name. Any other one is private.
-const NAMELESS_ROUTES: [&str; 9] = [
-    "capacity",
-    "commit",
-    "compare",
-    "cover",
-    "dataset",
-    "embed",
-    "extract",
-    "status",
-    "test-runs",
-];
+const NAMELESS_ROUTES: [&str; 8] =
+    ["capacity", "commit", "compare", "dataset", "embed", "extract", "status", "test-runs"];
 
 /// Returns the first two segments of `path`, without the version of the API. Skips empty ones, so that
 /// extra slashes cannot bypass a check.

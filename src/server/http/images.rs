@@ -525,20 +525,6 @@ pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))
 }
 
-/// Returns the default cover, which is used for requests without a cover.
-#[utoipa::path(
-    get, path = "/api/cover", tag = "Internal",
-    responses((status = 200, description = "The file, unchanged.", content((Binary = "image/*")))),
-)]
-pub async fn cover(service: Service) -> HttpResult {
-    let cover = service.deps().default_cover.clone();
-    let media_type = sniff_mime(&cover);
-    let mut response = reply::bytes(StatusCode::OK, media_type, cover);
-    // The cover is an arbitrary file. `sandbox` stops browsers from running it under our origin.
-    reply::header(&mut response, "content-security-policy", "sandbox");
-    Ok(response)
-}
-
 /// Returns a built-in test image.
 #[utoipa::path(
     get, path = "/api/dataset/{index}", tag = "Internal", params(("index" = u8, Path, maximum = 49)),

@@ -49,7 +49,7 @@ use crate::service::Service;
     paths(
         images::embed, images::extract, images::mark, images::trace, images::report,
         recipients::recipients, images::pixel_digest, images::default_capacity,
-        images::capacity, images::compare, images::commit, images::cover, images::dataset,
+        images::capacity, images::compare, images::commit, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::history, cluster::failover, program::program,
         cluster::healthz, cluster::readyz, cluster::leaderz,

@@ -72,7 +72,6 @@ fn api_routes() -> Vec<Route> {
         route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
         route("api_pixel_digest", path!("api" / "pixel-digest").and(pixel_digest)),
         route("api_compare", path!("api" / "compare").and(compare)),
-        route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
         route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
         route(
             "api_keys",

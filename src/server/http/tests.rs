@@ -484,7 +484,7 @@ const ROLES: [(&str, &str); 5] = [
     ),
     (
         "read",
-        "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/cover /api/dataset/0 \
+        "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/dataset/0 \
          /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record \
          /api/v1/report /api/recipients /api/pixel-digest",
     ),
@@ -828,7 +828,7 @@ async fn all_routes_negotiate_alike() {
 #[tokio::test]
 async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
     let fixture = Fixture::new();
-    let image = fixture.get("/api/cover").await.body;
+    let image = Bytes::from_static(stegcluster_stego::default_cover());
     let fields: &[Field<'_>] = &[("file", &image), ("for", b"anna b"), ("title", b"plan b")];
     let headers = [("idempotency-key", "some-record"), ("accept", "application/json")];
     let marked = fixture.form("/api/v1/mark", &headers, fields).await;

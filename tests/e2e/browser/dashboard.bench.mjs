@@ -6,7 +6,7 @@
 
 import assert from "node:assert/strict";
 import { Cluster } from "./cluster.mjs";
-import { close, textIs, withPage } from "./page.mjs";
+import { close, healthyLeader, withPage } from "./page.mjs";
 
 const cluster = await Cluster.start(3);
 try {
@@ -15,23 +15,16 @@ try {
     const { leader_id: leader } = await cluster.healthy("n1");
     const follower = ["n1", "n2", "n3"].find((id) => id !== leader);
     await withPage(cluster.url(follower), {}, async (page) => {
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       await page.evaluate((old) => {
-        const tile = document.getElementById("tile-leader");
+        const banner = document.getElementById("banner");
         new MutationObserver(() => {
-          if (tile.textContent !== old && tile.textContent !== "none") globalThis.shown ??= { leader: tile.textContent, at_ms: Date.now() };
-        }).observe(tile, { childList: true, characterData: true, subtree: true });
+          if (new RegExp(`^(?!${old})n\\d leads`).test(banner.textContent)) globalThis.shown_ms ??= Date.now();
+        }).observe(banner, { childList: true });
       }, leader);
       await cluster.kill(leader);
-      const shown = await (await page.waitForFunction(() => globalThis.shown)).jsonValue();
-      await textIs(page, "#events [data-kind=leader_changed]", new RegExp(`${shown.leader} leads`));
-      // The time that the page shows for the event.
-      const event_ms = await page.$$eval(
-        "#events [data-kind=leader_changed]",
-        (lines, leader) => Date.parse(lines.find((line) => line.querySelector(".text").textContent === `${leader} leads`).querySelector("time").dateTime),
-        shown.leader,
-      );
-      delays.push(shown.at_ms - event_ms);
+      const shown_ms = await (await page.waitForFunction(() => globalThis.shown_ms)).jsonValue();
+      delays.push(shown_ms - (await cluster.status(follower)).leader_since_ms);
     });
     cluster.run(leader);
     await cluster.healthy(follower);

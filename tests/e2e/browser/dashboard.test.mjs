@@ -3,20 +3,18 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
-import { mkdtemp, open, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { Cluster, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
-import { close, show, textIs, withPage } from "./page.mjs";
+import { assertAccessible, close, download, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
 
 const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
 const PNG_COVER = await readFile(new URL("astronaut.png", ASSETS));
-const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
 const SECRET = Buffer.from("What nobody should see: größer als ein Satz.\n");
 
@@ -40,19 +38,6 @@ function bmp(side) {
   return file;
 }
 
-async function assertAccessible(page, what) {
-  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
-  const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-  const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
-  assert.deepEqual(messages, [], what);
-}
-
-/** Clicks, and returns the download's `name`, `path` and `bytes`. */
-async function download(page, selector) {
-  const [file] = await Promise.all([page.waitForEvent("download"), page.click(selector)]);
-  return { name: file.suggestedFilename(), path: await file.path(), bytes: await readFile(await file.path()) };
-}
-
 const UNZIP = `
 import base64, io, json, sys, zipfile
 archive = zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read()))
@@ -72,12 +57,9 @@ async function restore(cluster, record) {
 
 const UNTIL_RESTORED = "";
 
-/** Presses a button on a node, and confirms. */
-async function press(page, name, duration_ms) {
-  await page.getByRole("button", { name }).click();
-  if (duration_ms !== undefined) await page.selectOption("#confirm-select", duration_ms);
-  await page.click("#confirm-yes");
-}
+/** Returns true if the page has no scroll bar, and no part of it needs one. */
+const fitsWindow = (page) =>
+  page.evaluate(() => [document.documentElement, ...document.querySelectorAll(".scroll")].every((part) => part.scrollHeight <= part.clientHeight && part.scrollWidth <= part.clientWidth));
 
 after(close);
 
@@ -93,21 +75,16 @@ describe("three nodes", () => {
 
   test("bootstrap is shown live", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await textIs(page, "#tile-leader", /^none$/);
-      await textIs(page, "#banner", /^No cluster yet.*n2, n3/);
+      await textIs(page, "#banner", /^No leader\. n2 and n3 are down\. The cluster has not formed yet/);
       cluster.run("n2");
       cluster.run("n3");
-      await textIs(page, "#tile-leader", /^n[123]$/);
-      await textIs(page, "#tile-quorum-more", /^3 of 3 voters up$/);
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      const leader = await healthyLeader(page);
       assert.equal(await page.locator("#nodes .pill.good").count(), 3);
-      await textIs(page, "#events", /Cluster formed by n1, n2 and n3/);
-      // The page must count messages of all nodes: the leader sends heartbeats, the others probes.
-      await textIs(page, "#ring-legend", /Heartbeat[\d.]+\/s.*Probe[\d.]+\/s/);
-      const legend = await page.innerText("#ring-legend");
-      assert.match(legend, /Heartbeat/);
-      assert.doesNotMatch(legend, /Snapshot|Other/);
-      await textIs(page, "#ring-nodes", /n[123] leader/);
+      await textIs(page, `#nodes [data-node=${leader}]`, /Leaderhealthy/);
+      await page.waitForSelector(`.ring-node.leader[data-node=${leader}]`);
+      // The page must show messages of all nodes: the leader sends heartbeats, the others probes.
+      await until("both kinds of message", async () => /Heartbeat.*Probe/s.test(await page.innerText("#ring-legend")));
+      assert.doesNotMatch(await page.innerText("#ring-legend"), /Snapshot/);
       assert.ok(await page.isHidden(".top .if-temporary"));
     });
   });
@@ -121,16 +98,15 @@ describe("three nodes", () => {
       await page.fill("#embed-pass", "correct horse");
       await textIs(page, "#capacity-text", /of 47\.2 KiB/);
       await page.click("#embed-form button[type=submit]");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
-      const details = await page.textContent("#embed-details");
+      await page.waitForSelector("#embed-download");
+      const details = await page.textContent("#embed-outcome dl");
       assert.match(details, /adaptive/);
-      assert.match(details, /a quorum/);
-      assert.match(details, /PSNR\d+\.\d dB/);
+      assert.match(details, /^Record[0-9a-f-]{36}/);
       // The page must show the number of changes, and draw them as bright points.
-      const changed = details.match(/Changed([\d,]+) of/)[1];
-      const note = await page.textContent("#difference-note");
-      assert.match(note, /pixels differ/);
-      assert.ok(Number(changed.replace(",", "")) > 50, details);
+      const caption = await page.textContent("figure:has(#shown-difference) figcaption");
+      assert.match(caption, /PSNR: \d+\.\d dB/);
+      assert.ok(Number(caption.match(/^([\d,]+) of/)[1].replace(",", "")) > 50, caption);
+      assert.ok(await page.isVisible("#shown-before"));
       const lit = await page.$eval("#shown-difference", (canvas) => {
         const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
         let count = 0;
@@ -151,8 +127,8 @@ describe("three nodes", () => {
 
       await page.fill("#extract-pass", "wrong horse");
       await page.click("#extract-form button[type=submit]");
-      await textIs(page, "#extract-message", /Could not extract a secret.*passphrase/);
-      assert.ok(await page.isVisible("#extract-message"));
+      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*passphrase/);
+      assert.ok(await page.isVisible("#extract-outcome .message.bad"));
 
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", { name: "holiday.png", mimeType: "image/png", buffer: image });
@@ -168,7 +144,7 @@ describe("three nodes", () => {
       await page.setInputFiles("#embed-cover input", jpeg);
       await textIs(page, "#capacity-text", /hard to detect/);
       await page.click("#embed-form button[type=submit]");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      await page.waitForSelector("#embed-download");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       assert.equal(download.suggestedFilename(), "photo.jpg");
       assert.ok(await page.isVisible("#embed-advice"));
@@ -177,7 +153,7 @@ describe("three nodes", () => {
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
       await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-warnings", /The result is a PNG, because /);
+      await textIs(page, "#embed-outcome", /The result is a PNG, because /);
       assert.equal(await page.getAttribute("#embed-download", "download"), "photo.png");
     });
   });
@@ -186,10 +162,11 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
       await page.fill("#embed-text", "noon");
-      await page.selectOption("#embed-method", "robust");
+      await page.click("#embed-form summary");
+      await page.selectOption("#embed-method", "robust=true");
       await page.fill("#embed-pass", "password1");
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /too easy to guess/);
+      await textIs(page, "#embed-outcome .message.bad", /too easy to guess/);
       await page.click("#embed-generate");
       const first = await page.inputValue("#embed-pass");
       await page.click("#embed-generate");
@@ -197,7 +174,7 @@ describe("three nodes", () => {
       assert.notEqual(await page.inputValue("#embed-pass"), first);
       assert.equal(await page.getAttribute("#embed-pass", "type"), "text");
       await page.click("#embed-form button[type=submit]");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      await page.waitForSelector("#embed-download");
       assert.ok(await page.isHidden("#embed-advice"));
     });
   });
@@ -206,10 +183,10 @@ describe("three nodes", () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
       await show(page, "mark");
       await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-message", /^Choose an image/);
+      await textIs(page, "#mark-outcome [role=alert]", /^Choose an image/);
       await page.setInputFiles("#mark-image input", jpeg);
       await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-message", /^Name at least one recipient/);
+      await textIs(page, "#mark-outcome [role=alert]", /^Name at least one recipient/);
       await page.fill("#mark-names", "press\n legal\n");
       await page.click("#mark-form button[type=submit]");
       await page.waitForSelector("#mark-summary");
@@ -240,7 +217,7 @@ describe("three nodes", () => {
       await show(page, "trace");
       await leak(false);
       await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
-      assert.match(await page.textContent("#trace-result"), /less than 1 in.*cropped to 5\d %/s);
+      assert.match(await page.textContent("#trace-outcome"), /less than 1 in.*cropped to 5\d %/s);
       await textIs(page, ".traced .proves", /^This does not prove who leaked it: anybody with the copy, or even a small version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
@@ -271,7 +248,7 @@ describe("three nodes", () => {
       await reportPage.setContent(report.bytes.toString());
       await assertAccessible(reportPage, "the report");
       await reportPage.close();
-      await page.click("#trace-original-clear");
+      await page.click("#trace-original .remove");
       await page.waitForSelector("#trace-original:not(.filled)");
 
       await page.setInputFiles("#trace-image input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
@@ -279,10 +256,9 @@ describe("three nodes", () => {
       await page.setInputFiles("#trace-image input", jpeg);
       await textIs(page, ".traced", /^photo\.jpgThis is the original, not a copy/);
       await page.setInputFiles("#trace-image input", white);
-      await textIs(page, "#trace-verdict", /^Not found$/);
+      await textIs(page, "#trace-outcome h2", /^Not found$/);
       await page.setInputFiles("#trace-image input", text("notes.txt"));
-      await textIs(page, "#trace-message", /Could not trace the image/);
-      assert.ok(await page.isVisible("#trace-retry"));
+      await textIs(page, "#trace-outcome .message.bad", /Could not trace the image/);
     });
   });
 
@@ -293,15 +269,16 @@ describe("three nodes", () => {
       const small = await page.screenshot({ clip: { x: 0, y: 0, width: 333, height: 60 } });
       await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: small });
       await textIs(page, "#capacity-text", /KiB/);
-      await page.selectOption("#embed-method", "lsb");
+      await page.click("#embed-form summary");
+      await page.selectOption("#embed-method", "method=lsb");
       await page.click("#embed-form button[type=submit]");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
-      await page.waitForSelector("#shown-before");
+      await page.waitForSelector("#embed-download");
+      await page.waitForSelector("#shown-difference");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", await download.path());
       await page.click("#extract-form button[type=submit]");
-      await page.waitForFunction(() => document.getElementById("extracted-image").naturalWidth === 333);
+      await page.waitForFunction(() => document.getElementById("extracted-image")?.naturalWidth === 333);
     });
   });
 
@@ -323,7 +300,7 @@ describe("three nodes", () => {
       await page.fill("#extract-pass", "caf\u00e9");
       await page.click("#extract-form button[type=submit]");
       await textIs(page, "#extracted-text", /from 0\.1\.0/);
-      await textIs(page, "#extract-warnings", /as stegcluster 0\.1\.0 read it/);
+      await textIs(page, "#extract-outcome", /as stegcluster 0\.1\.0 read it/);
     });
   });
 
@@ -331,24 +308,29 @@ describe("three nodes", () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
       await show(page, "embed");
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /Choose a file/);
+      await textIs(page, "#embed-outcome .message.bad", /Choose a file/);
 
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.setInputFiles("#embed-cover input", text("notes.txt"));
-      await textIs(page, "#embed-message", /Could not use this cover.*not a readable image/);
+      await textIs(page, "#capacity-text", /Could not use this cover.*not a readable image/);
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /Could not embed the file.*n\d reports.*Choose a PNG/);
+      await textIs(page, "#embed-outcome .message.bad", /^Could not embed the file\. n\d reports: [^.]*; send a complete PNG[^.]*\.$/);
+
+      const psd = Buffer.concat([Buffer.from("8BPS\0\x01"), Buffer.alloc(100)]);
+      await page.setInputFiles("#embed-cover input", { name: "layers.psd", mimeType: "image/vnd.adobe.photoshop", buffer: psd });
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome .message.bad", /^[^`]*convert it with [^`]*$/);
 
       await page.setInputFiles("#embed-cover input", { name: "dot.bmp", mimeType: "image/bmp", buffer: bmp(12) });
-      // The meter must warn before anything is sent.
+      // The form must warn before anything is sent.
       await textIs(page, "#capacity-text", /exceed the capacity/);
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+x\d+ pixels/);
+      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+x\d+ pixels/);
 
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", png);
       await page.click("#extract-form button[type=submit]");
-      await textIs(page, "#extract-message", /Could not extract a secret.*No payload found/);
+      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*No payload found/);
     });
   });
 
@@ -370,7 +352,7 @@ describe("three nodes", () => {
       const reopened = first.waitForResponse(/cluster\/events/);
       await setHidden(first, false);
       await reopened;
-      await textIs(first, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(first);
     });
   });
 
@@ -378,6 +360,8 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "load");
       await textIs(page, "#drill-command", /^stegcluster failover-drill .*--report drill\.html$/);
+      await page.fill("#bench-amount", "1");
+      await page.click("#bench-start");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#charts-save")]);
       assert.equal((await readFile(await download.path())).subarray(1, 4).toString(), "PNG");
     });
@@ -393,7 +377,7 @@ describe("three nodes", () => {
       });
       const send = async () => {
         await page.click("#embed-form button[type=submit]");
-        await textIs(page, "#embed-message", /[Tt]he test rejects/);
+        await textIs(page, "#embed-outcome .message.bad", /[Tt]he test rejects/);
       };
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
@@ -409,6 +393,66 @@ describe("three nodes", () => {
       assert.equal(ids.length, 3);
       assert.equal(ids[0], ids[1]);
       assert.notEqual(ids[1], ids[2]);
+    });
+  });
+
+  test("no result outlives its input, and an error takes its place", async () => {
+    const stego = execFileSync(process.env.STEGCLUSTER, ["embed", "-", "--out", "-"], { input: SECRET, stdio: "pipe", maxBuffer: Infinity });
+    const choose = (zone, file) => (page) => page.setInputFiles(`#${zone} input`, file);
+    const type = (field, value) => (page) => page.fill(`#${field}`, value);
+    const forms = [
+      { view: "embed", result: "#embed-download", inputs: [type("embed-text", "for Ann")], change: choose("embed-cover", png) },
+      { view: "extract", result: "#extracted-download", inputs: [choose("extract-image", { ...png, buffer: stego })], change: type("extract-pass", "x") },
+      { view: "mark", result: "#mark-manifest", inputs: [choose("mark-image", png), type("mark-names", "ann")], change: type("mark-names", "bob") },
+      { view: "trace", result: "#trace-report", inputs: [choose("trace-image", png)], change: (page) => page.click("#trace-image .remove") },
+      { view: "load", name: "bench", result: "#charts-save", inputs: [type("bench-amount", "1")], change: type("bench-clients", "2") },
+      { view: "records", result: "#records-table", inputs: [], change: type("records-search", "no such record") },
+    ];
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      for (const { view, name = view, result, inputs, change } of forms) {
+        await show(page, view);
+        for (const input of inputs) await input(page);
+        await page.click(`#${name}-form button[type=submit]`);
+        await page.waitForSelector(result);
+        await change(page);
+        assert.equal(await page.locator(result).count(), 0, `${view} after a change`);
+      }
+      await page.fill("#records-search", "");
+      // Mark would not ask the node again for a copy that it has, and Load has a result even if all requests fail.
+      for (const { view, result, inputs } of forms.filter(({ view }) => !["mark", "load"].includes(view))) {
+        await show(page, view);
+        if (view === "extract") await page.fill("#extract-pass", "");
+        for (const input of inputs) await input(page);
+        await page.click(`#${view}-form button[type=submit]`);
+        await page.waitForSelector(result);
+        await page.route(`**/api/v1/${view}*`, (request) => request.fulfill({ status: 500, json: { error: "the test rejects" } }));
+        await page.click(`#${view}-form button[type=submit]`);
+        await textIs(page, `#${view}-outcome`, /^Could not [^.]*\. n1 reports: The test rejects\.$/);
+      }
+    });
+  });
+
+  test("a response to an earlier input is not shown", async () => {
+    await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
+      // This `fetch` cannot be aborted, as if the response were already on its way.
+      await page.evaluate(() => {
+        const send = fetch;
+        globalThis.fetch = async (url, init) => {
+          const response = await send(url, { ...init, signal: null });
+          if (url.endsWith("/embed") && !globalThis.release) await new Promise((resolve) => (globalThis.release = resolve));
+          return response;
+        };
+      });
+      await page.fill("#embed-text", "only for Ann");
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForFunction(() => globalThis.release);
+      await page.fill("#embed-text", "Bob");
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#shown-difference");
+      // The first attempt goes on without the network, so it has ended before this round trip has.
+      await page.evaluate(() => (release(), fetch("healthz").then(() => {})));
+      assert.match(await page.textContent("#embed-outcome dl"), /Secret3 bytes/);
+      await assertAccessible(page, "an embedded message");
     });
   });
 
@@ -432,11 +476,11 @@ describe("three nodes", () => {
       await textIs(page, "#record-details", /adaptive/);
       await page.click("#record-close");
       await page.fill("#records-search", "no-such-record");
-      await textIs(page, "#records-table", /Nothing in the ledger matches/);
+      await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
       // A search must not undo the time filter.
-      await page.selectOption("#records-since", "60");
+      await page.selectOption("#records-since", "1h");
       await page.fill("#records-search", "0-old");
-      await textIs(page, "#records-table", /Nothing in the ledger matches “0-old”/);
+      await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
       await page.selectOption("#records-since", "");
       await page.waitForSelector('#records-table [aria-label="Record 0-old"]');
     });
@@ -447,12 +491,13 @@ describe("three nodes", () => {
     const { leader_id: leader } = await cluster.healthy("n1");
     const follower = ["n1", "n2", "n3"].find((id) => id !== leader);
     await withPage(cluster.url(follower), {}, async (page) => {
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       await cluster.kill(leader);
-      await textIs(page, "#tile-leader", new RegExp(`^(?!${leader})n\\d$`));
-      await textIs(page, "#events [data-kind=leader_changed]", new RegExp(`${await page.textContent("#tile-leader")} leads`));
-      await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
-      await textIs(page, "#replay-subject", new RegExp(`^From ${leader} `));
+      await textIs(page, "#banner", new RegExp(`^(?!${leader})n\\d leads\\. ${leader} is down\\. The next loss costs the quorum\\.$`));
+      await page.click("#replay-next");
+      await textIs(page, "#replay-sentence", new RegExp(leader));
+      assert.ok(await page.isHidden(`.ring-node[data-node=${leader}] .faults`), "a node that is down has no menu");
+      assert.ok(await fitsWindow(page));
     });
     cluster.run(leader);
     await cluster.healthy(follower);
@@ -462,33 +507,31 @@ describe("three nodes", () => {
     await cluster.healthy("n1");
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#live", /^live from n1$/);
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       // The first reconnect gets no response, as behind a firewall. The page must time out.
       await page.route(`${cluster.url("n1")}/cluster/events*`, () => {}, { times: 1 });
       await cluster.kill("n1");
       await textIs(page, "#live", /^live from n[23]$/);
-      await textIs(page, "#banner", /n1, which this page came from, does not respond/);
-      await textIs(page, "#tile-leader", /^n[23]$/);
+      await textIs(page, "#banner", /^n[23] leads\. n1 is down/);
       // Embedding still works, through another node on the same machine.
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
-      assert.match(await page.textContent("#embed-details"), /Created byn[23]/);
+      await page.waitForSelector("#embed-download");
+      assert.match(await page.textContent("#embed-outcome dl"), /Created byn[23]/);
       cluster.run("n1");
       await textIs(page, "#live", /^live from n1$/);
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
     });
   });
 
   test("the page reports that all nodes are down, and reconnects", async () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       for (const id of ["n1", "n2", "n3"]) await cluster.kill(id);
-      await textIs(page, "#live", /^no node responds$/);
       await textIs(page, "#banner", /^No node responds\. This page shows the state at \d\d:/);
       for (const id of ["n1", "n2", "n3"]) cluster.run(id);
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       await textIs(page, "#live", /^live from n2$/);
     });
   });
@@ -496,10 +539,10 @@ describe("three nodes", () => {
   test("faults need a confirmation and the token of the page's node, and a button ends them", async () => {
     await cluster.healthy("n1");
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       await show(page, "load");
       // If the user cancels, nothing may happen.
-      await page.click('[aria-label="Isolate n1"]');
+      await page.click('[aria-label="Crash n1"]');
       await page.click("#confirm-no");
       // Confirm, but with a wrong token.
       await press(page, "Isolate n1", UNTIL_RESTORED);
@@ -509,34 +552,29 @@ describe("three nodes", () => {
       await textIs(page, "#token-why", /did not accept the token/);
       await page.fill("#token-input", await cluster.adminToken("n1"));
       await page.keyboard.press("Enter");
-      await textIs(page, "#fault-message", /^n1: /);
-      await textIs(page, "#banner", /^Fault injected: n1 is isolated\. The cluster still has a quorum/);
-      await textIs(page, "#tile-quorum-more", /^2 of 3 voters up$/);
+      await textIs(page, "#banner", /^n[23] leads\. n1 is isolated\. The next loss/);
       // The isolated n1 still forwards commands.
       await press(page, "Isolate n2", UNTIL_RESTORED);
-      await textIs(page, "#banner", /^Fault injected: n1 is isolated and n2 is isolated\. No quorum/);
+      await textIs(page, "#banner", /^No leader\. n1 and n2 are isolated\. Writes wait/);
       // n3 has no quorum either, but it knows more than the isolated nodes.
       await textIs(page, "#live", /^live from n3$/);
-      await textIs(page, "#tile-quorum-more", /^1 of 3 voters up$/);
-      await textIs(page, "#tile-leader", /^none$/);
+      assert.ok(await page.isHidden('[aria-label="Restore n3"]'));
       await page.click('[aria-label="Restore n2"]');
       await page.click('[aria-label="Restore n1"]');
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
 
       // Transfer leadership. The page still has the token.
       const { leader_id: leader } = await cluster.status("n1");
       const next = ["n1", "n2", "n3"].find((id) => id !== leader);
       await press(page, `Make leader ${next}`);
-      await textIs(page, "#tile-leader", new RegExp(`^${next}$`));
-      await show(page, "cluster");
-      await textIs(page, "#events", new RegExp(`${leader} transferred leadership to ${next}`));
+      await textIs(page, "#banner", new RegExp(`^${next} leads`));
     });
   });
 
   test("a load is sent to all nodes and drawn as it runs", async () => {
     await cluster.healthy("n1");
     await withPage(cluster.url("n3"), {}, async (page) => {
-      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await healthyLeader(page);
       await show(page, "load");
       const total = async () => (await (await fetch(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
       const before = await total();
@@ -545,11 +583,11 @@ describe("three nodes", () => {
       await page.fill("#bench-clients", "2");
       await page.fill("#bench-amount", "3");
       await page.click("#bench-start");
-      await textIs(page, "#bench-state", /^running$/);
+      await textIs(page, "#bench-outcome h2", /^Running$/);
       await textIs(page, "#bench-now", /[1-9]\d* ok, 0 failed/);
-      await textIs(page, "#bench-state", /^done$/);
-      assert.match(await page.textContent("#bench-details"), /ok, 0 failed.*Latencyp50/);
-      assert.ok((await page.$$("#chart-nodes .u-series")).length >= 4, "a line for each node");
+      await textIs(page, "#bench-outcome h2", /^Done$/);
+      assert.match(await page.textContent("#bench-outcome dl"), /ok, 0 failed.*Latencyp50/);
+      assert.ok((await page.$$(".chart:last-child .u-series")).length >= 4, "a line for each node");
       assert.ok((await (await ended).json()).deleted > 0, "the test records are deleted");
       assert.equal(await total(), before);
 
@@ -559,8 +597,8 @@ describe("three nodes", () => {
       await page.click("#bench-start");
       await textIs(page, "#bench-now", /^0 ok, \d{2,} failed/);
       await page.click("#bench-cancel");
-      await textIs(page, "#bench-state", /^cancelled$/);
-      assert.match(await page.textContent("#bench-details"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
+      await textIs(page, "#bench-outcome h2", /^Cancelled$/);
+      assert.match(await page.textContent("#bench-outcome dl"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
     });
   });
 
@@ -568,7 +606,7 @@ describe("three nodes", () => {
     await cluster.healthy("n1");
     for (const [colorScheme, width, height] of [["light", 1440, 900], ["dark", 1440, 900], ["dark", 390, 844]]) {
       await withPage(cluster.url("n1"), { colorScheme, width, height }, async (page) => {
-        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        await healthyLeader(page);
         for (const view of VIEWS) {
           await show(page, view);
           await assertAccessible(page, `${view}, ${colorScheme}, ${width}`);
@@ -580,11 +618,27 @@ describe("three nodes", () => {
   test("no view is wider than a small phone, or goes beyond a wide screen", async () => {
     for (const width of [360, 768, 1920]) {
       await withPage(cluster.url("n3"), { width, height: 800 }, async (page) => {
-        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        await healthyLeader(page);
         for (const view of VIEWS) {
           await show(page, view);
           const over = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
           assert.equal(over, 0, `${view} at ${width}`);
+        }
+      });
+    }
+  });
+
+  test("each form shows its button without scrolling", async () => {
+    for (const [width, height] of [[1440, 900], [390, 844]]) {
+      await withPage(cluster.url("n1"), { width, height }, async (page) => {
+        await healthyLeader(page);
+        for (const view of ["embed", "extract", "mark", "trace"]) {
+          await show(page, view);
+          const isOnTop = (button) => {
+            const { left, width, bottom } = button.getBoundingClientRect();
+            return document.elementFromPoint(left + width / 2, bottom - 1) === button;
+          };
+          assert.ok(await page.$eval(`#${view}-form [type=submit]`, isOnTop), `${view} at ${width}`);
         }
       });
     }
@@ -601,6 +655,17 @@ describe("three nodes", () => {
       await page.waitForSelector("#view-extract:not([hidden])");
       // The focus must move to the view's heading, where a screen reader continues.
       assert.match(await page.evaluate(() => document.activeElement.textContent), /^Extract/);
+
+      await show(page, "cluster");
+      await healthyLeader(page);
+      const focused = () => page.evaluate(() => document.activeElement.ariaLabel);
+      await page.focus('[aria-label="Crash n1"]');
+      for (const key of ["Tab", "Enter", "Tab"]) await page.keyboard.press(key);
+      assert.equal(await focused(), "Freeze n1");
+      await page.keyboard.press("Enter");
+      await textIs(page, "#confirm-title", /^Freeze n1\?$/);
+      await page.keyboard.press("Escape");
+      assert.equal(await focused(), "More faults for n1");
     });
   });
 
@@ -615,11 +680,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       page.on("response", (response) => names.add(response.url()));
       await page.reload();
-      for (const view of VIEWS) {
-        await show(page, view);
-        // The charts load when they are first shown, so wait for them.
-        if (view === "load") await page.waitForSelector("#chart-rate canvas");
-      }
+      for (const view of VIEWS) await show(page, view);
     });
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
@@ -662,7 +723,7 @@ test("a lying device at a member's address gets no file, name or credential", as
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
     await page.fill("#embed-pass", "correct horse");
     await page.click("#embed-form button[type=submit]");
-    await textIs(page, "#embed-details", /Created byn1/);
+    await textIs(page, "#embed-outcome dl", /Created byn1/);
     const stego = await download(page, "#embed-download");
     await show(page, "extract");
     await page.setInputFiles("#extract-image input", { ...png, buffer: stego.bytes });
@@ -684,27 +745,30 @@ test("a lying device at a member's address gets no file, name or credential", as
     await page.fill("#bench-clients", "3");
     await page.fill("#bench-amount", "1");
     await page.click("#bench-start");
-    await textIs(page, "#bench-state", /^done$/);
-    assert.match(await page.textContent("#bench-details"), /ok, 0 failed/);
+    await textIs(page, "#bench-outcome h2", /^Done$/);
+    assert.match(await page.textContent("#bench-outcome dl"), /ok, 0 failed/);
     await show(page, "cluster");
-    await press(page, `Make leader ${(await cluster.status("n1")).leader_id === "n1" ? "n2" : "n1"}`);
-    await textIs(page, "#fault-message", /transferred leadership/);
+    const next = (await cluster.status("n1")).leader_id === "n1" ? "n2" : "n1";
+    await press(page, `Make leader ${next}`);
+    await textIs(page, "#banner", new RegExp(`^${next} leads`));
   }
 
   claimedName = "n1";
   await withPage("about:blank", {}, useEveryView);
   claimedName = "n3";
-  nodes[2].cut_links = "x";
+  Object.assign(nodes[2], { cut_links: "x", log_tail: null, role: 7 });
   await withPage("about:blank", {}, async (page) => {
     await useEveryView(page);
-    // Requests must fail once the device is all that is left.
+    // Nothing may be sent once the device is all that is left.
     for (const id of ["n2", "n1"]) await cluster.kill(id);
     await textIs(page, "#live", /^live from n3$/);
-    await press(page, "Crash n3");
-    await textIs(page, "#fault-message", /connection failed/);
+    await textIs(page, "#banner", /n1, which served this page, does not respond/);
+    assert.equal(await page.locator(".faults:visible").count(), 0);
     await show(page, "extract");
-    await page.click("#extract-form button[type=submit]");
-    await textIs(page, "#extract-message", /connection failed/);
+    assert.ok(await page.isDisabled("#extract-form button[type=submit]"));
+    // An attempt would say at once what it is doing.
+    const textAfterSubmit = (form) => (form.requestSubmit(), form.nextElementSibling.textContent);
+    assert.match(await page.$eval("#extract-form", textAfterSubmit), /appears here/);
   });
   const isPublicRead = (request) => /^(GET|OPTIONS) \/cluster\/(events\S*|failover) anonymous$/.test(request);
   assert.deepEqual(received.filter((request) => !isPublicRead(request)), []);
@@ -717,29 +781,18 @@ describe("serve --local 3", () => {
 
   after(() => local.stop());
 
-  /** Waits until all nodes are healthy, and returns the leader. */
-  async function healthyLeader(page) {
-    await textIs(page, "#banner", /^All 3 nodes healthy/);
-    await textIs(page, "#tile-leader", /^n[123]$/);
-    return page.textContent("#tile-leader");
-  }
-
-  test("the link's token works while n1 is frozen, and a freeze has few events", async () => {
+  test("the link's token works while n1 is frozen", async () => {
     await withPage(local.link, {}, async (page) => {
       if ((await healthyLeader(page)) !== "n1") await press(page, "Make leader n1");
-      await textIs(page, "#tile-leader", /^n1$/);
+      await textIs(page, "#banner", /^n1 leads/);
       assert.equal(new URL(page.url()).hash, "#/cluster");
       await press(page, "Freeze n1", "10000");
-      await textIs(page, "#banner", /^Fault injected: n1 is frozen\. The cluster still has a quorum/);
-      await page.getByRole("button", { name: "Restore n1" }).waitFor();
-      await textIs(page, "#tile-leader", /^n[23]$/);
-      await press(page, `Make leader ${(await page.textContent("#tile-leader")) === "n2" ? "n3" : "n2"}`);
-      await textIs(page, "#fault-message", /transferred leadership/);
+      await textIs(page, "#banner", /^n[23] leads\. n1 is frozen\./);
+      assert.ok(await page.isHidden(".ring-node[data-node=n1] .faults"), "a frozen node takes no command");
+      const next = (await page.textContent("#banner")).startsWith("n2") ? "n3" : "n2";
+      await press(page, `Make leader ${next}`);
+      await textIs(page, "#banner", new RegExp(`^${next} leads`));
       await healthyLeader(page);
-      await textIs(page, "#events", /n1 is restored/);
-      const events = await page.locator("#events .text").allTextContents();
-      const aboutHealth = events.filter((event) => /down|healthy|Fault|restored/.test(event));
-      assert.deepEqual(aboutHealth, ["n1 is restored", "Fault injected at n1: freeze"]);
     });
   });
 
@@ -748,16 +801,14 @@ describe("serve --local 3", () => {
       const old = await healthyLeader(page);
       await press(page, `Isolate ${old}`, UNTIL_RESTORED);
       await textIs(page, "#ring-cuts", new RegExp(`${old} to n\\d, n\\d to ${old}`));
-      await textIs(page, "#tile-leader", new RegExp(`^(?!${old})n\\d$`));
-      const next = await page.textContent("#tile-leader");
-      const entries = (node) => page.$$eval(`#log [data-node=${node}] .entry`, (boxes) => boxes.map((box) => box.ariaLabel));
+      await textIs(page, "#banner", new RegExp(`^(?!${old})n\\d leads`));
+      const [next] = (await page.textContent("#banner")).split(" ");
+      const entries = (node) => page.$$eval(`#nodes [data-node=${node}] .entry`, (boxes) => boxes.map((box) => box.ariaLabel));
       await until("two entries with one index", async () => {
         const [lost, kept] = [await entries(old), await entries(next)];
         return lost.length === kept.length && /not committed/.test(lost.at(-1)) && /\d, committed/.test(kept.at(-1));
       });
-      await page.evaluate(() => scrollTo(0, 0));
-      for (const id of ["#ring-nodes", "#log"]) assert.ok(await page.$eval(id, (part) => part.getBoundingClientRect().bottom <= innerHeight), `${id} is on the first screen`);
-      assert.ok(await page.$eval(".nodes-card .scroll", (table) => table.scrollWidth <= table.clientWidth), "the table of nodes fits");
+      assert.ok(await fitsWindow(page));
       await assertAccessible(page, "an isolated leader");
       await page.getByRole("button", { name: `Restore ${old}` }).click();
       await until("equal logs", async () => String(await entries(old)) === String(await entries(next)));
@@ -768,8 +819,7 @@ describe("serve --local 3", () => {
     await withPage(local.link, { width: 1280, height: 720, colorScheme: "dark" }, async (page) => {
       const old = await healthyLeader(page);
       await press(page, `Crash ${old}`);
-      await textIs(page, "#replay-subject", new RegExp(`^From ${old} `));
-      await textIs(page, ".times", /^elected[\d.]+ mspause[\d.]+ mscaught up[\d.]+ ms$/);
+      await textIs(page, "#replay-picture", /Elected after [\d.]+ ms\. Writes paused for [\d.]+ ms.*crashes.*has caught up/s);
       assert.ok(await page.isHidden(".veil"));
       await page.click("#replay-next");
       await textIs(page, "#replay-time", /^Step 1 of \d+, at 0\.0 ms$/);
@@ -803,13 +853,16 @@ test("a node in solo mode embeds and extracts without records, and does not mark
   context.after(() => cluster.stop());
   await until("n1 to be in solo mode", async () => (await cluster.status("n1")).nodes.some((node) => node.mode === "solo"));
   await withPage(cluster.url("n1"), {}, async (page) => {
-    await textIs(page, "#banner", /^n1 reaches no quorum and is in solo mode\. It embeds and extracts, but makes no records\./);
+    await textIs(page, "#banner", /^n1 leads, in solo mode\. n2 and n3 are down\. Embed and Extract work, but make no records\.$/);
+    await textIs(page, "#nodes [data-node=n1]", /Leaderhealthy/);
+    assert.equal(await page.locator(".faults:visible").count(), 1, "a node that never started has no menu");
+    assert.ok(await fitsWindow(page));
     await show(page, "embed");
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
     await page.setInputFiles("#embed-cover input", png);
     await page.click("#embed-form button[type=submit]");
-    await textIs(page, "#embed-details", /^Recordnone, because the node has no quorumCreated byn1/);
-    await textIs(page, "#embed-warnings", /made no record of this embed/);
+    await textIs(page, "#embed-outcome dl", /^Recordnone, because the node has no quorumCreated byn1/);
+    await textIs(page, "#embed-outcome", /made no record of this embed/);
     const image = await download(page, "#embed-download");
 
     await show(page, "extract");
@@ -818,11 +871,7 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await textIs(page, "#extracted-text", /größer als ein Satz/);
 
     await show(page, "mark");
-    await page.setInputFiles("#mark-image input", png);
-    await page.fill("#mark-names", "anna");
-    await page.click("#mark-form button[type=submit]");
-    await textIs(page, "#mark-message", /n1 reports: .*1 of 3 nodes responds, and 2 are needed/);
-    await textIs(page, "#mark-summary", /^Marked 0 of 1 /);
+    assert.ok((await page.isVisible("#mark-no-quorum")) && (await page.isDisabled("#mark-form button[type=submit]")));
 
     await show(page, "load");
     await page.selectOption("#bench-mode", "embed");
@@ -830,8 +879,8 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await page.fill("#bench-clients", "2");
     await page.fill("#bench-amount", "3");
     await page.click("#bench-start");
-    await textIs(page, "#bench-state", /^done$/);
-    assert.match(await page.textContent("#bench-details"), /^Requests6 ok, 0 failed/);
+    await textIs(page, "#bench-outcome h2", /^Done$/);
+    assert.match(await page.textContent("#bench-outcome dl"), /^Requests6 ok, 0 failed/);
   });
 });
 
@@ -848,8 +897,9 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
     }
     await show(page, "trace");
     await page.setInputFiles("#trace-image input", png);
-    await textIs(page, "#trace-verdict", /^The ledger is empty$/);
+    await textIs(page, "#trace-outcome h2", /^The ledger is empty$/);
     await show(page, "mark");
+    await page.click("#mark-form summary");
     for (const [image, name, title] of [[png, "anna", ""], [png, "bob", "<b>Launch"], [jpeg, "anna", ""]]) {
       await page.setInputFiles("#mark-image input", image);
       await page.fill("#mark-names", name);
@@ -867,12 +917,12 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
     await listed("anna photo.png");
     await assertAccessible(page, "filtered records");
     await page.setInputFiles("#records-image", text("edited.png"));
-    await textIs(page, "#records-table", /Nothing in the ledger matches.*use Trace/);
+    await textIs(page, "#records-outcome", /Nothing in the ledger matches.*use Trace/);
     await page.click("#records-image-clear");
     await listed("anna photo.jpg anna photo.png");
     // Only names count, although the search also finds this title.
     await page.fill("#records-for", "launch");
-    await textIs(page, "#records-table", /Nothing in the ledger matches/);
+    await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
     await page.fill("#records-for", "");
     await page.fill("#records-search", "launch");
     await listed("bob <b>Launch");
@@ -893,7 +943,6 @@ describe("batches and formats", () => {
 
   async function mark(page, summary) {
     await page.click("#mark-form button[type=submit]");
-    await page.waitForSelector("#mark-form:not([inert])");
     assert.match(await page.textContent("#mark-summary"), summary);
   }
 
@@ -937,11 +986,12 @@ describe("batches and formats", () => {
 
       await page.fill("#mark-names", `anna\n${"x".repeat(1000)}`);
       await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-message", /^Could not read the list of recipients.*[Ll]ine 2/);
+      await textIs(page, "#mark-outcome [role=alert]", /^Could not read the list of recipients.*[Ll]ine 2/);
       assert.deepEqual(requests, []);
 
       await page.setInputFiles("#mark-list-file", text("list.csv", Buffer.from('\ufeffname,email\r\n"Weber, Ida",ida@example.org\r\n=1+1,sum@example.org\r\n')));
       await mark(page, /^Marked 2 of 2 copies/);
+      await textIs(page, "#mark-list", /^2 recipients, read as a table/);
       assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida ida@example.org", "=1+1 sum@example.org"]);
       await assertAccessible(page, "a parsed list");
       const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=1+1,sum@example.org,a._1+1.jpg,${requests[1].id},`];
@@ -958,7 +1008,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-image input", [images[0], fakeImage("notes.jpg"), images[1]]);
       await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
-      assert.equal(await page.locator("#mark-failures li").count(), 1);
+      assert.equal(await page.locator("#mark-failures p").count(), 1);
       await textIs(page, "#mark-failures", /^Could not mark notes\.jpg for anna and 李\. n1 reports/);
       await assertAccessible(page, "a batch");
       const incomplete = await download(page, "#mark-zip");
@@ -1007,12 +1057,16 @@ describe("batches and formats", () => {
       const made = requests.slice(4).map(({ name, recipient }) => `${name} ${recipient}`);
       assert.deepEqual(made, ["a.jpg carl", "b.jpg bob", "b.jpg carl", "c.jpg anna", "c.jpg bob", "c.jpg carl"]);
       await download(page, "#mark-copies li:first-child > button");
+      // A stray key hides the copies, but does not lose them.
+      await page.fill("#mark-names", "anna\nbob\ncarl");
       assert.ok(await asksBeforeUnload(page));
+      await mark(page, /^Marked 9 of 9 copies/);
+      assert.equal(requests.length, 10);
 
       // Another tab cleans up when it opens. It must leave this tab's copies alone.
       const other = await page.context().newPage();
       await other.goto(cluster.url("n1"));
-      await textIs(other, "#live", /^live/);
+      await textIs(other, "#banner", /^n1 is healthy/);
       const all = unzip((await download(page, "#mark-zip")).bytes);
       assert.equal(unzip(all.get("bob.zip")).get("b.jpg").toString(), "b.jpg for bob");
       assert.ok(!(await asksBeforeUnload(page)));
@@ -1046,7 +1100,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-image input", fakeImage("a.jpg"));
       await page.fill("#mark-names", "anna\nbob\ncarl\ndora");
       await mark(page, /^Marked 2 of 4 copies\. Stopped with 2 left/);
-      await textIs(page, "#mark-message", /no space for more copies.*a part of the list/);
+      await textIs(page, "#mark-outcome [role=alert]", /no space for more copies.*a part of the list/);
       await page.fill("#mark-names", "carl\ndora");
       await mark(page, /^Marked 2 of 2 copies/);
     });
@@ -1067,9 +1121,9 @@ describe("batches and formats", () => {
         ids.push(route.request().headers()["idempotency-key"]);
         return ids.length === 1 ? route.abort() : route.fulfill({ status: 403, json: { error: "wrong role", code: "forbidden" } });
       });
-      for (const reason of [/connection failed/, /Wrong role/]) {
+      for (const reason of [/connection to n1 failed/, /Wrong role/]) {
         await mark(page, /^Marked 0 of 2 copies\. Stopped with 2 left/);
-        await textIs(page, "#mark-message", reason);
+        await textIs(page, "#mark-outcome [role=alert]", reason);
       }
       assert.deepEqual(ids, [ids[0], ids[0]]);
     });
@@ -1091,6 +1145,7 @@ describe("batches and formats", () => {
       await mark(page, /^Marked 1 of 1 copy\./);
       assert.equal(await page.evaluate(() => fields), "for,anna");
       assert.ok(await page.isHidden("#mark-zip"));
+      await page.click("#mark-form summary");
       await page.selectOption("#mark-format", "webp");
       await page.selectOption("#mark-background", "white");
       await page.selectOption("#mark-metadata", "all");
@@ -1121,7 +1176,7 @@ describe("batches and formats", () => {
       await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\. 1 has a warning\.$/);
       await textIs(page, "#mark-copies", /weak watermark/);
       await textIs(page, "#mark-warnings", /^phone\.heic: The watermark is weak; set Format to PNG\.$/);
-      await page.waitForSelector("#mark-no-original");
+      await textIs(page, "#mark-figure", /cannot show the original/);
       assert.ok((await page.isHidden("#mark-flip")) && (await page.isHidden("#mark-image img")) && (await page.isVisible("#mark-after")));
 
       await show(page, "trace");
@@ -1161,7 +1216,7 @@ describe("batches and formats", () => {
         document.activeElement.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
       });
       await textIs(page, "#trace-image .drop-name", /^image\.png/);
-      await textIs(page, "#trace-verdict", /^Nobody is named$/);
+      await textIs(page, "#trace-outcome h2", /^Nobody is named$/);
       await textIs(page, "#trace-images", /^A watermark of photo\.pngA mismatch, not proof.*No evidence against the recipient/);
       assert.equal(await page.locator(".traced.proved").count(), 0);
     });
@@ -1191,7 +1246,7 @@ describe("batches and formats", () => {
       await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads, findings } }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
-      await textIs(page, "#trace-verdict", /^1 image traced, 2 other findings$/);
+      await textIs(page, "#trace-outcome h2", /^1 image traced, 2 other findings$/);
       assert.deepEqual(await texts(page, ".traced h3"), ["a.jpg", "b.jpg", "A watermark of c.jpg"]);
       const [first, second, third] = await page.locator(".traced").allInnerTexts();
       assert.match(first, /This is the copy for\s+anna\s+Chance of a coincidence/);
@@ -1214,7 +1269,7 @@ describe("batches and formats", () => {
         dataTransfer.items.add(new File(Array(200).fill(new Blob([new Uint8Array(1 << 20)])), "panorama.tif"));
         zone.dispatchEvent(new DragEvent("drop", { dataTransfer }));
       });
-      await textIs(page, "#trace-message", /size of panorama\.tif is 2\d\d.*, and the limit is 1\d\d/);
+      await textIs(page, "#trace-outcome .message.bad", /size of panorama\.tif is 2\d\d.*, and the limit is 1\d\d/);
       assert.deepEqual(uploads, []);
     });
   });
@@ -1234,7 +1289,7 @@ describe("batches and formats", () => {
       await show(page, "trace");
       await page.setInputFiles("#trace-original input", files);
       await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
-      await textIs(page, "#trace-message", /at most 3 originals, and you have chosen 4/);
+      await textIs(page, "#trace-outcome .message.bad", /at most 3 originals, and you have chosen 4/);
       await page.setInputFiles("#trace-original input", files.slice(0, 3));
       await textIs(page, ".traced .verdict", /anna$/);
       assert.deepEqual(batches, [["0.jpg", "1.jpg", "2.jpg"]]);
@@ -1248,55 +1303,39 @@ describe("batches and formats", () => {
     const remedies = components.schemas.Remedy.enum.filter((remedy) => remedy !== "add_original");
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await textIs(page, "#banner", /^One node, healthy/);
-      assert.doesNotMatch(await page.$$eval("body *", (all) => all.map((element) => element.textContent.replace(document.getElementById("drill-command").textContent, "")).join("\n")), flag);
+      await textIs(page, "#banner", /^n1 is healthy/);
+      assert.doesNotMatch(await page.$eval("body", (body) => body.textContent.replace(document.getElementById("drill-command").textContent, "")), flag);
       const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
       for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
     });
   });
 
-  test("the events do not depend on the order of the reports", async () => {
-    const status = await cluster.status("n1");
-    const start = Date.now() + 1000;
-    const health = (reporter, healthy, after_ms) => ["change", { kind: "health_changed", node: "n1", healthy, reporter, term: 9, time_ms: start + after_ms }];
-    const events = [
-      ["status", status],
-      // The status names the new leader before any event does.
-      ["status", { ...status, leader_id: "n2", term: 9 }],
-      ["change", { kind: "leader_changed", leader: "n2", reporter: "n2", term: 9, time_ms: start }],
-      // A node that has restarted reports the same leader much later.
-      ["change", { kind: "leader_changed", leader: "n2", reporter: "n3", term: 9, time_ms: start + 60_000 }],
-      health("n2", true, 300),
-      health("n3", true, 100),
-      health("n2", false, 200),
-    ];
-    await withPage("about:blank", {}, async (page) => {
-      const body = events.map(([name, data]) => `event:${name}\ndata:${JSON.stringify(data)}\n\n`).join("");
-      await page.route("**/cluster/events*", () => {});
-      await page.route("**/cluster/events*", (route) => route.fulfill({ contentType: "text/event-stream", body }), { times: 1 });
-      await page.goto(cluster.url("n1"));
-      await textIs(page, "#events", /n1 is down/);
-      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down or behind", "n2 leads"]);
+  test("a single node shows no faults and no Raft", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await textIs(page, "#banner", /^n1 is healthy/);
+      for (const view of ["cluster", "load"]) {
+        await show(page, view);
+        assert.doesNotMatch(await page.innerText("body"), /lead|term|\blog\b|quorum|failover|crash/i);
+      }
     });
   });
 
-  test("a ZIP above 4 GiB is valid", async () => {
-    await withPage(cluster.url("n1"), {}, async (page) => {
-      // The first file has only zeros, so the archive's two ends are enough to rebuild it as a sparse file.
-      const { size, head, tail } = await page.evaluate(async () => {
-        const { concatenate, contentOf, zip } = await import("./page/zip.js");
-        const zeros = concatenate(Array(257).fill(contentOf(new Uint8Array(2 ** 24))));
-        const { blob } = zip([{ name: "zeros", ...zeros }, { name: "last", ...contentOf(Uint8Array.of(1, 2, 3)) }]);
-        const read = async (part) => [...new Uint8Array(await part.arrayBuffer())];
-        return { size: blob.size, head: await read(blob.slice(0, 1000)), tail: await read(blob.slice(-1000)) };
-      });
-      const name = path.join(cluster.dir, "large.zip");
-      const file = await open(name, "w");
-      await file.write(Buffer.from(head));
-      await file.write(Buffer.from(tail), 0, tail.length, size - tail.length);
-      await file.close();
-      const check = "import sys, zipfile; z = zipfile.ZipFile(sys.argv[1]); print(z.testzip(), [it.file_size for it in z.infolist()])";
-      assert.equal(execFileSync("python3", ["-c", check, name], { encoding: "utf8" }), `None [${257 * 2 ** 24}, 3]\n`);
+  test("a dropped folder gives its images, also those of its subfolders", async () => {
+    const folder = path.join(cluster.dir, "shoot");
+    await mkdir(path.join(folder, "day 2"), { recursive: true });
+    // A browser lists a folder in parts of 100 entries.
+    const images = [...Array.from({ length: 101 }, (_, number) => `${number}.jpg`), "day 2/0.JPG"];
+    for (const name of [...images, ".DS_Store", "._0.jpg", "0.xmp"]) await writeFile(path.join(folder, name), name);
+    await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
+      await fakeMarking(page);
+      const { x, y } = await page.locator("#mark-image").boundingBox();
+      const session = await page.context().newCDPSession(page);
+      const drag = { x: x + 20, y: y + 20, data: { items: [], files: [folder], dragOperationsMask: 1 } };
+      for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, ...drag });
+      await textIs(page, "#mark-image .drop-name", /^102 files, .*Skipped 0\.xmp: not an image$/);
+      await page.fill("#mark-names", "anna");
+      await mark(page, /^Marked 102 of 102 copies/);
+      assert.equal(unzip((await download(page, "#mark-copies li > button")).bytes).size, 102);
     });
   });
 });
@@ -1316,18 +1355,18 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await page.click("#enter-token");
       await page.fill("#token-input", monitor);
       await page.keyboard.press("Enter");
-      await textIs(page, "#tile-leader", /^n1$/);
+      await textIs(page, "#banner", /^n1 is healthy/);
       await show(page, "records");
-      await textIs(page, "#records-message", /has the role monitor/);
+      await textIs(page, "#records-outcome .message.bad", /has the role monitor/);
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /Could not embed the file.*Enter a token with enough rights/);
+      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*use a token with the role embed/);
       await page.click("#forget-token");
       await page.click("#embed-form button[type=submit]");
       await page.fill("#token-input", embedder);
       await page.keyboard.press("Enter");
-      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      await page.waitForSelector("#embed-download");
     });
   } finally {
     await cluster.stop();
@@ -1352,7 +1391,7 @@ describe("behind nginx", () => {
     await page.setInputFiles("#embed-cover input", cover);
     const [response] = await Promise.all([page.waitForResponse(/api\/v1\/embed/), page.click("#embed-form button[type=submit]")]);
     assert.equal(response.status(), 200);
-    await textIs(page, "#embed-details", /a quorum/);
+    await textIs(page, "#embed-outcome dl", /^Record[0-9a-f-]{36}/);
   }
 
   test("a bare proxy_pass serves the dashboard, but no foreign page", async () => {
@@ -1360,7 +1399,7 @@ describe("behind nginx", () => {
     const url = `http://other.example.com:${port}/steg/`;
     await withNginx(cluster, site, port, () =>
       withPage(url, {}, async (page) => {
-        await textIs(page, "#banner", /^All 3 nodes healthy/);
+        await healthyLeader(page);
         await embed(page, png);
         const foreign = await page.context().newPage();
         await foreign.goto(`http://evil.example.com:${port}/`);
@@ -1398,25 +1437,24 @@ describe("behind nginx", () => {
         const urls = [];
         page.on("request", (request) => urls.push(request.url()));
         await page.goto(url);
-        // The banner shows this warning only while all nodes are healthy.
-        await textIs(page, "#banner.quiet", /--open/);
-        await textIs(page, "#unreached", /only the messages of n\d/);
-        const home = (await page.textContent("#unreached")).match(/n\d/)[0];
+        await healthyLeader(page);
+        await textIs(page, "#warnings", /--open/);
+        await textIs(page, "#unreached", /does not get the messages of n\d and n\d/);
+        const [home] = (await page.textContent("#live")).match(/n\d$/);
         // This cover is larger than nginx's default limit.
         await embed(page, { name: "large.bmp", mimeType: "image/bmp", buffer: bmp(800) });
 
         await show(page, "load");
         const { leader_id } = await cluster.status(home);
         const next = [...cluster.nodes.keys()].find((id) => id !== leader_id);
-        await page.click(`[aria-label="Make leader ${next}"]`);
-        await page.click("#confirm-yes");
+        await press(page, `Make leader ${next}`);
         await page.fill("#token-input", await cluster.adminToken(home));
         await page.keyboard.press("Enter");
-        await textIs(page, "#fault-message", new RegExp(`transferred leadership to ${next}`));
+        await textIs(page, "#banner", new RegExp(`^${next} leads`));
 
         await cluster.kill(home);
         await show(page, "cluster");
-        await textIs(page, "#tile-quorum-more", /^2 of 3 voters up$/);
+        await textIs(page, "#banner", new RegExp(`leads\\. ${home} is down`));
         await embed(page, png);
         urls.push(...(await page.$$eval("a[href]", (links) => links.map((link) => link.href))));
         assert.deepEqual(urls.filter((other) => other.startsWith("http") && !other.startsWith(url)), []);

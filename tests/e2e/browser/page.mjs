@@ -2,9 +2,12 @@
 // or violated its own Content-Security-Policy.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
 
 const executablePath = process.env.CHROMIUM || "/usr/bin/chromium";
+const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 let browser = null;
 
@@ -53,8 +56,35 @@ export async function show(page, view) {
 /** Waits until the element's text matches. */
 export async function textIs(page, selector, pattern, timeout = 60_000) {
   await page.waitForFunction(
-    ([selector, source]) => new RegExp(source).test(document.querySelector(selector)?.textContent ?? ""),
-    [selector, pattern.source],
+    ([selector, source, flags]) => new RegExp(source, flags).test(document.querySelector(selector)?.textContent ?? ""),
+    [selector, pattern.source, pattern.flags],
     { timeout },
   );
+}
+
+export async function assertAccessible(page, what) {
+  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
+  const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
+  const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
+  assert.deepEqual(messages, [], what);
+}
+
+/** Clicks, and returns the download's `name`, `path` and `bytes`. */
+export async function download(page, selector) {
+  const [file] = await Promise.all([page.waitForEvent("download"), page.click(selector)]);
+  return { name: file.suggestedFilename(), path: await file.path(), bytes: await readFile(await file.path()) };
+}
+
+/** Chooses an entry of a node's menu, such as "Freeze n1", and confirms it. */
+export async function press(page, name, duration_ms) {
+  if (!name.startsWith("Crash")) await page.click(`[aria-label="More faults for ${name.split(" ").at(-1)}"]`);
+  await page.getByRole("button", { name }).click();
+  if (duration_ms !== undefined) await page.selectOption("#confirm-select", duration_ms);
+  await page.click("#confirm-yes");
+}
+
+/** Waits until all three nodes are healthy, and returns the leader. */
+export async function healthyLeader(page) {
+  const verdict = await page.waitForFunction(() => /^(n\d) leads\. All 3 nodes healthy/.exec(document.getElementById("banner").textContent)?.[1]);
+  return verdict.jsonValue();
 }

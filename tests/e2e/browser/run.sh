@@ -43,7 +43,17 @@ fi
 
 echo "browser tests: $("$chromium" --version 2>/dev/null), Node $(node --version), $binary"
 export STEGCLUSTER="$binary" CHROMIUM="$chromium"
-[ -n "$reader" ] || exec node --test --test-reporter=spec dashboard.test.mjs
+if [ -z "$reader" ]; then
+  node --test --test-reporter=spec dashboard.test.mjs
+  # The simulated laptops need a network of their own. A user without that privilege becomes root of a user namespace.
+  have ip || skip e2e/browser/laptops 'There is no ip (Debian: apt-get install iproute2).'
+  for namespaces in -mn -rmn; do
+    if unshare "$namespaces" true 2>/dev/null; then
+      exec unshare "$namespaces" sh -c 'mount -t tmpfs none /run && exec node --test --test-reporter=spec laptops.test.mjs'
+    fi
+  done
+  skip e2e/browser/laptops 'This user may not create network namespaces.'
+fi
 
 firefox=${FIREFOX:-$(command -v firefox || command -v firefox-esr || true)}
 [ -n "$firefox" ] || skip e2e/browser 'There is no Firefox (Debian: apt-get install firefox-esr).'

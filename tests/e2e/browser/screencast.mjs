@@ -10,8 +10,8 @@ import { close, textIs, withPage } from "./page.mjs";
 const { link, stop } = await startLocalCluster();
 try {
   await promisify(execFile)(process.env.STEGCLUSTER, ["kill-leader", "--wait", "--servers", new URL(link).host]);
-  await withPage(link, { width: 1100, height: 1000, reducedMotion: "reduce" }, async (page) => {
-    await textIs(page, "#replay-caught_up", /ms/);
+  await withPage(link, { width: 1440, height: 900, reducedMotion: "reduce" }, async (page) => {
+    await textIs(page, "#replay-picture", /has caught up/);
     const steps = await page.locator("#replay-picture g.step").count();
     // Step 0 is the whole diagram.
     for (let step = 0; step <= steps; step++) {

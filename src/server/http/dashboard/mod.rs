@@ -189,10 +189,10 @@ mod tests {
         loaded.extend(quoted(Asset::find("index.html").unwrap().text(), "=\"page/"));
         for file in page().filter(|file| file.name.ends_with(".js")) {
             loaded.extend(quoted(file.text(), "from \"./"));
-            loaded.extend(quoted(file.text(), "import(\"./"));
         }
-        assert!(loaded.iter().any(|name| name == READER_NAME), "the reader is not offered");
-        for name in loaded.iter().filter(|name| *name != READER_NAME) {
+        let link = format!("/page/{READER_NAME}");
+        assert!(page().any(|file| file.text().contains(&link)), "the reader is not offered");
+        for name in &loaded {
             assert!(page().any(|file| file.name == name), "{name} is not served");
         }
         for file in page() {

@@ -1,7 +1,7 @@
 // Prompts for an access token when a node requires one. The token is kept for this browser tab only,
 // and goes only to the machine that served this page.
 
-import { announce, byId, h } from "./dom.js";
+import { byId, h } from "./dom.js";
 import { isOwnMachine, state } from "./state.js";
 
 const KEY = "stegcluster.token";
@@ -89,7 +89,7 @@ export async function waitForToken() {
   token = "";
   for (let given = await promptToken(null, reason); !given; given = await promptToken(null, reason)) {
     button.hidden = false;
-    announce("This cluster requires an access token");
+    button.focus();
     await new Promise((resolve) => button.addEventListener("click", resolve, { once: true }));
   }
   button.hidden = true;
@@ -109,5 +109,4 @@ export function startAccess() {
   addEventListener("hashchange", takeLinkToken);
   showButton();
   byId("forget-token").addEventListener("click", forgetToken);
-  byId("token-cancel").addEventListener("click", () => byId("token-dialog").close("cancel"));
 }

@@ -1,8 +1,8 @@
 // Sends API requests. Files, names, passphrases and tokens go only to the machine that served this
-// page. Errors are shown with the reason, the node, and advice. Start reading at `request`.
+// page. The message of an error has its advice, in the node's words. Start reading at `request`.
 
 import { promptToken, forgetToken, tokenFor } from "./access.js";
-import { h } from "./dom.js";
+import { note, prose } from "./dom.js";
 import { sha256 } from "./sha256.js";
 import { isOwnMachine, state } from "./state.js";
 import { baseUrl, isGone, ownNode, withStreams } from "./streams.js";
@@ -29,94 +29,30 @@ const withRemedy = (message, remedy) => (remedy in REMEDIES ? `${message}; ${REM
 /** Returns a warning as a sentence. A warning without a code is only its message. */
 export const warningText = (warning) => sentence(withRemedy(warning.message ?? warning, warning.remedy));
 
-export class ApiError extends Error {
-  constructor(node, problem, status) {
-    super(withRemedy(problem.error ?? `status ${status}`, problem.remedy));
-    this.node = node;
-    this.problem = problem;
-    this.status = status;
-    this.code = problem.code ?? "";
-  }
-}
-
-const UNREACHABLE = {
-  error: "the connection failed before the response arrived",
-  code: "unreachable",
-};
-
-/** Errors of a reverse proxy, which have no JSON body. */
-const PROXY_ERRORS = { 413: { error: "the proxy rejects an upload of this size", code: "too_large" }, 502: UNREACHABLE, 504: UNREACHABLE };
-
-const ADVICE = {
-  unreachable: "Try again. The request has an id, so it cannot take effect twice.",
-  unreadable: "It was changed, moved or deleted. Choose it again.",
-  busy: "The node is busy. Try again in a second.",
-  not_ready: "Try again in a moment.",
-  unavailable: "The Cluster view shows which nodes are up, and which one leads.",
-  no_quorum: "The Cluster view shows which nodes are missing.",
-  faulted: "Press Restore on the node in the Cluster view.",
-  not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
-  too_large: "Choose a smaller file.",
-  bad_request: "",
-  idempotency_conflict: "Press the button once more: it uses a new id.",
-  unauthorized: "Enter a token with enough rights.",
-  forbidden: "Enter a token with enough rights.",
-};
-
-/** Returns true if the Embed view has this method. */
-export const isOffered = ({ bits }) => bits === 1;
-
-function advice(error) {
-  const { problem, code } = error;
-  if (code === "cover_too_small") {
-    const remedies = [];
-    const best = problem.fits?.find(isOffered);
-    if (best) remedies.push(`choose the method ${best.method}, which holds ${bytes(best.capacity_bytes)}`);
-    if (problem.cover_size_needed) {
-      const { width, height } = problem.cover_size_needed;
-      remedies.push(`use a cover of ${width} × ${height} pixels or more`);
-    }
-    remedies.push("embed a smaller file");
-    return sentence(remedies.length > 1 ? `${remedies.slice(0, -1).join(", ")}, or ${remedies.at(-1)}` : remedies[0]);
-  }
-  // Without tokens, the node's own message has the remedy.
-  if (code === "forbidden" && state.status?.access !== "tokens") return "";
-  return ADVICE[code] ?? "";
-}
-
-/**
- * Shows in `box` what failed (`action`, such as "embed the file"), on which node, and what to do.
- * Hides the box if the user cancelled. An error of this page may bring its own `advice`.
- */
-export function showError(box, action, error) {
-  box.hidden = error.name === "AbortError";
-  if (box.hidden) return;
-  const where = error.node ? `${error.node} reports: ` : "";
-  const hint = error instanceof ApiError ? advice(error) : (error.advice ?? "Reload the page.");
-  const what = error instanceof ApiError || error.advice ? error.message : `${error.message} (in this page)`;
-  box.replaceChildren(
-    h("strong", {}, `Could not ${action}. `),
-    h("span", {}, where + sentence(what)),
-    ...(hint ? [h("span", { class: "todo" }, ` ${hint}`)] : []),
-  );
-  box.className = "message bad";
-}
-
-function showText(box, kind, text) {
-  box.textContent = text;
-  box.className = `message ${kind}`;
-  box.hidden = false;
-}
-
-export const showBusy = (box, text) => showText(box, "busy", text);
-
 /** Returns a paragraph for each warning of a response. */
-export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, warningText(warning)));
+export const warningNotes = (warnings) => warnings.map((warning) => note("warn", ...prose(warningText(warning))));
 
-/** Shows in `box` what is missing in a form, and focuses the input for it. */
-export function showMissing(box, text, input) {
-  showText(box, "bad", text);
-  input.focus();
+class ApiError extends Error {
+  /** @param {string|null} node the node that reports the problem, or null if this page has found it. */
+  constructor(node, { error, code = "", remedy }, status = 0) {
+    super(withRemedy(error ?? `status ${status}`, remedy));
+    this.node = node;
+    this.status = status;
+    this.code = code;
+  }
+
+  /** True if the cause is not in the request's files: the cluster is unavailable, or denies access. */
+  get isTransient() {
+    return this.code === "unreachable" || [401, 403, 429, 503].includes(this.status);
+  }
+}
+
+const unreachable = (node) => new ApiError(null, { error: `the connection to ${node ?? "the node"} failed before the response arrived`, code: "unreachable" });
+
+/** Returns the error for a response without a JSON body, as a reverse proxy sends it. */
+function proxyError(node, status) {
+  if (status === 413) return new ApiError(null, { error: "the proxy rejects an upload of this size; choose a smaller file", code: "too_large" });
+  return [502, 504].includes(status) ? unreachable(node) : new ApiError(node, {}, status);
 }
 
 /**
@@ -137,15 +73,15 @@ function checkFiles(path, form) {
   const files = [...form.values()].filter((value) => value instanceof File);
   const secret = path.endsWith("/embed") ? form.get("file") : null;
   const video = files.find((file) => file !== secret && file.type.startsWith("video/"));
-  if (video) throw new ApiError(null, { error: `the file ${video.name} is a video`, code: "not_an_image" }, 0);
+  if (video) throw new ApiError(null, { error: `the file ${video.name} is a video; choose an image`, code: "not_an_image" });
   checkSize(files);
 }
 
 function checkSize(files) {
   const size = files.reduce((sum, file) => sum + file.size, 0);
   if (size <= FILES_BYTES_MAX) return;
-  const error = `the size of ${files.map((file) => file.name).join(" and ")} is ${bytes(size)}, and the limit is ${bytes(FILES_BYTES_MAX)}`;
-  throw new ApiError(null, { error, code: "too_large" }, 0);
+  const error = `the size of ${files.map((file) => file.name).join(" and ")} is ${bytes(size)}, and the limit is ${bytes(FILES_BYTES_MAX)}; choose a smaller file`;
+  throw new ApiError(null, { error, code: "too_large" });
 }
 
 async function requestNode(node, path, { admin = false, why = "", headers = {}, signal, ...init }) {
@@ -176,7 +112,7 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
       if (signal?.aborted) throw error;
       const file = await findUnreadable(init.body);
       if (file) throw unreadable(file);
-      throw new ApiError(node, UNREACHABLE, 0);
+      throw unreachable(node);
     } finally {
       clearInterval(watch);
     }
@@ -184,7 +120,6 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
       // Add the node's name as a property, because a proxy could remove a header.
       return Object.assign(response, { node });
     }
-    const problem = await response.json().catch(() => PROXY_ERRORS[response.status] ?? { error: `status ${response.status}` });
     const isRejected = response.status === 401 || (response.status === 403 && admin && state.status?.access === "tokens");
     if (isRejected && isOwnMachine(base)) {
       // Keep a token with too few rights, because other requests can still use it.
@@ -194,7 +129,8 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
       if (await promptToken(node, reason + (why || "This cluster requires an access token."))) continue;
       throw aborted();
     }
-    throw new ApiError(node, problem, response.status);
+    const problem = await response.json().catch(() => null);
+    throw problem ? new ApiError(node, problem, response.status) : proxyError(node, response.status);
   }
 }
 
@@ -206,7 +142,7 @@ async function findUnreadable(form) {
   return null;
 }
 
-const unreadable = (file) => new ApiError(null, { error: `this browser cannot read ${file.name}`, code: "unreadable" }, 0);
+const unreadable = (file) => new ApiError(null, { error: `the file ${file.name} was changed, moved or deleted; choose it again`, code: "unreadable" });
 
 const digests = new WeakMap();
 
@@ -221,7 +157,7 @@ export async function fileDigest(file) {
   return digests.get(file);
 }
 
-const aborted = () => Object.assign(new Error("cancelled"), { name: "AbortError" });
+const aborted = () => Object.assign(new Error("cancelled"), { name: "AbortError", isTransient: true });
 
 /** Like `request`, but asks for JSON and returns the parsed body. */
 export async function requestJson(path, options = {}) {

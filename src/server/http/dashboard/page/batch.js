@@ -2,20 +2,18 @@
 // This module does not use the document. Start at `Batch.run`.
 
 import { fileDigest, requestJson } from "./api.js";
-import { decodeBase64 } from "./image.js";
+import { fromBase64 } from "./image.js";
 import { sha256 } from "./sha256.js";
 import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
-import { contentOf } from "./zip.js";
 
 /** Errors that would repeat for the image's other recipients. */
 const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
-/** The cluster is unavailable or denies access, so no other copy can succeed. */
-const FATAL_STATUSES = [401, 403, 429, 503];
 
-const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.code === "unreachable" || FATAL_STATUSES.includes(error.status);
+/** Returns true if no other copy can succeed after `error`. */
+const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.isTransient;
 
 /**
- * All copies that this page has stored, by their `key`, as `{key, original, type, size, crc, record,
+ * All copies that this page has stored, by their `key`, as `{key, original, type, size, record,
  * isWeak, warnings, isDownloaded}`. `original` is the name of the file that was marked.
  */
 const stored = new Map();
@@ -113,9 +111,9 @@ export class Batch {
       throw error;
     });
     const { image_b64, media_type, record, robustness, warnings } = response;
-    const { blob, crc } = contentOf(decodeBase64(image_b64), media_type);
+    const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: file.name, type: media_type, size: blob.size, crc, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
+    stored.set(key, { key, original: file.name, type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
   }
 
   /** Stores a copy. If the storage is full, deletes the copies of earlier batches and tries again. */

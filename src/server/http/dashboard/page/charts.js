@@ -1,84 +1,67 @@
-// Line charts over time, drawn by uPlot (in `vendor/`), which is loaded when the first chart is
-// shown.
+// Line charts over time, drawn by uPlot (in `vendor/`).
 
-import { cssColor } from "./dom.js";
+import { cssColor, h } from "./dom.js";
 import { saveBlob } from "./image.js";
+import UPlot from "./uPlot.min.js";
 
+const HEIGHT = 130;
 // The layout of the saved image, in CSS pixels.
 const MARGIN = 16;
 const HEADING_HEIGHT = 30;
 const LEGEND_GAP = 18;
 
-let library = null;
-const charts = new Set();
-
-async function load() {
-  library ??= import("./uPlot.min.js");
-  return (await library).default;
-}
-
 /** A chart with several lines over time in seconds. Dashed vertical lines mark leader changes. */
 export class TimeChart {
-  /** @param {{label, color, fill?}[]} lines `color` is a custom property such as `--good`. */
-  constructor(container, { lines, unit, height = 160, floor = 1 }) {
-    Object.assign(this, { container, lines, unit, height, floor, marks: [] });
-    this.clear();
-    charts.add(this);
-  }
-
-  /** Replaces the chart's lines, for example after a node was added. */
-  setLines(lines) {
-    if (lines.map((line) => line.label).join() === this.lines.map((line) => line.label).join()) return;
-    this.lines = lines;
-    this.clear();
-    this.remake();
-  }
-
-  clear() {
-    this.data = [[], ...this.lines.map(() => [])];
-    this.marks = [];
-    this.plot?.setData(this.data);
+  /**
+   * @param {{label, color, fill?}[]} lines `color` is a custom property such as `--good`.
+   * @param {AbortSignal} signal frees the chart.
+   */
+  constructor({ title, lines, unit = "" }, signal) {
+    Object.assign(this, { title, lines, unit, marks: [], data: [[], ...lines.map(() => [])] });
+    this.element = h("div", { class: "chart" }, h("h3", {}, title));
+    this.plot = this.makePlot();
+    const observer = new ResizeObserver(() => this.fit());
+    observer.observe(this.element);
+    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.plot.redraw(), { signal });
+    signal.addEventListener("abort", () => {
+      observer.disconnect();
+      this.plot.destroy();
+    });
   }
 
   add(t_s, values) {
     this.data[0].push(t_s);
     values.forEach((value, i) => this.data[i + 1].push(value ?? null));
+    this.plot.setData(this.data);
   }
 
   mark(t_s, name) {
     this.marks.push({ t_s, name });
   }
 
-  async show() {
-    if (!this.plot) await this.make();
-    this.plot?.setData(this.data);
+  fit() {
+    const width = this.element.clientWidth;
+    if (width && width !== this.plot.width) this.plot.setSize({ width, height: HEIGHT });
   }
 
-  remake() {
-    if (!this.plot) return;
-    this.plot.destroy();
-    this.plot = null;
-    this.show();
-  }
-
-  async make() {
-    const UPlot = await load();
-    if (this.plot || !this.container.clientWidth) return;
-    const axis = { stroke: cssColor("--quiet"), grid: { stroke: cssColor("--line"), width: 1 }, ticks: { show: false }, font: "12px system-ui, sans-serif" };
-    this.plot = new UPlot(
+  makePlot() {
+    // The colours are functions, because they change with the theme.
+    const axis = { stroke: () => cssColor("--quiet"), grid: { stroke: () => cssColor("--line"), width: 1 }, ticks: { show: false }, font: "12px system-ui, sans-serif" };
+    return new UPlot(
       {
-        width: this.container.clientWidth,
-        height: this.height,
+        // `fit` sets the width once the chart is in the document.
+        width: 0,
+        height: HEIGHT,
         padding: [14, 18, 0, 0],
         cursor: { y: false, points: { size: 6 } },
         legend: { live: true },
-        scales: { x: { time: false, range: (_, _min, max) => [0, Math.max(10, max ?? 10)] }, y: { range: (_, _min, max) => [0, Math.max(this.floor, (max ?? 0) * 1.12)] } },
+        scales: { x: { time: false, range: (_, _min, max) => [0, Math.max(1, max ?? 0)] }, y: { range: (_, _min, max) => [0, Math.max(1, (max ?? 0) * 1.12)] } },
         series: [
           { label: "at", value: (_, t_s) => (t_s === null ? "–" : `${t_s.toFixed(1)} s`) },
           ...this.lines.map(({ label, color, fill }) => ({
             label,
-            stroke: cssColor(color),
-            fill: fill ? cssColor(color, 0.13) : undefined,
+            stroke: () => cssColor(color),
+            fill: fill ? () => cssColor(color, 0.13) : undefined,
             width: 1.6,
             points: { show: false },
             value: (_, value) => (value === null || value === undefined ? "–" : `${value >= 100 ? Math.round(value) : value.toFixed(1)}${this.unit}`),
@@ -91,7 +74,7 @@ export class TimeChart {
         hooks: { draw: [(plot) => this.drawMarks(plot)] },
       },
       this.data,
-      this.container,
+      this.element,
     );
   }
 
@@ -117,11 +100,10 @@ export class TimeChart {
   }
 }
 
-/** Saves charts as one PNG file, one below the other. `titled` has pairs of a title and a chart. */
-export async function saveCharts(titled, fileName) {
-  await Promise.all(titled.map(([, chart]) => chart.show()));
-  const width = Math.max(...titled.map(([, chart]) => chart.plot.width)) + 2 * MARGIN;
-  const height = titled.reduce((sum, [, chart]) => sum + HEADING_HEIGHT + chart.height, 2 * MARGIN);
+/** Saves charts as one PNG file, one below the other. */
+export async function saveCharts(charts, fileName) {
+  const width = Math.max(...charts.map((chart) => chart.plot.width)) + 2 * MARGIN;
+  const height = charts.length * (HEADING_HEIGHT + HEIGHT) + 2 * MARGIN;
   const canvas = new OffscreenCanvas(width * devicePixelRatio, height * devicePixelRatio);
   const context = canvas.getContext("2d");
   context.scale(devicePixelRatio, devicePixelRatio);
@@ -130,27 +112,16 @@ export async function saveCharts(titled, fileName) {
   context.font = "600 13px system-ui, sans-serif";
   context.textBaseline = "middle";
   let top = MARGIN;
-  for (const [title, chart] of titled) {
+  for (const chart of charts) {
     // The legend on the page is HTML, so it is not in the chart's canvas.
     let left = MARGIN;
-    for (const { label, color } of [{ label: title, color: "--text" }, ...chart.lines]) {
+    for (const { label, color } of [{ label: chart.title, color: "--text" }, ...chart.lines]) {
       context.fillStyle = cssColor(color);
       context.fillText(label, left, top + HEADING_HEIGHT / 2);
       left += context.measureText(label).width + LEGEND_GAP;
     }
-    context.drawImage(chart.plot.ctx.canvas, MARGIN, top + HEADING_HEIGHT, chart.plot.width, chart.height);
-    top += HEADING_HEIGHT + chart.height;
+    context.drawImage(chart.plot.ctx.canvas, MARGIN, top + HEADING_HEIGHT, chart.plot.width, HEIGHT);
+    top += HEADING_HEIGHT + HEIGHT;
   }
   saveBlob(await canvas.convertToBlob(), fileName);
 }
-
-function fit() {
-  for (const chart of charts) {
-    const width = chart.container.clientWidth;
-    if (chart.plot && width && chart.plot.width !== width) chart.plot.setSize({ width, height: chart.height });
-  }
-}
-
-addEventListener("resize", fit);
-const remakeAll = () => charts.forEach((chart) => chart.remake());
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", remakeAll);

@@ -3,27 +3,20 @@
 import { byId } from "./dom.js";
 
 /**
- * @param {{title, text, action, choice?: {label, options: [value, text][]}}} prompt
- * @returns {Promise<string|null>} null if the user cancels; else the choice, or "" if there was none.
+ * @param {{title, text, action, options: [value, text][]}} prompt `options` are durations to choose from.
+ * @returns {Promise<string|null>} null if the user cancels; else the chosen value, or "" if there were no options.
  */
-export function confirm({ title, text, action, choice }) {
+export function confirm({ title, text, action, options }) {
   const dialog = byId("confirm-dialog");
+  const select = byId("confirm-select");
   byId("confirm-title").textContent = title;
   byId("confirm-text").textContent = text;
   byId("confirm-yes").textContent = action;
-  const [field, select] = [byId("confirm-choice"), byId("confirm-select")];
-  field.hidden = !choice;
-  if (choice) {
-    byId("confirm-choice-label").textContent = choice.label;
-    select.replaceChildren(...choice.options.map(([value, name]) => new Option(name, value)));
-  }
+  select.parentElement.hidden = !options.length;
+  select.replaceChildren(...options.map(([value, name]) => new Option(name, value)));
   dialog.returnValue = "";
   dialog.showModal();
   return new Promise((resolve) => {
-    dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes" ? (choice ? select.value : "") : null), { once: true });
+    dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes" ? select.value : null), { once: true });
   });
-}
-
-export function startConfirm() {
-  byId("confirm-no").addEventListener("click", () => byId("confirm-dialog").close("no"));
 }

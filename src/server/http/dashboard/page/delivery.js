@@ -1,8 +1,8 @@
 // Decides what each recipient gets: the names of the copies, the ZIP files and the manifest. Start at
 // `deliveries`.
 
+import { makeZip } from "./client-zip.min.js";
 import { loadCopy } from "./storage.js";
-import { contentOf, zip } from "./zip.js";
 
 const RECIPIENT_CHARS_MAX = 48;
 // File systems allow 255 bytes. The rest is for a number and the extension.
@@ -84,24 +84,42 @@ function csvField(text) {
   return /[",\r\n]/.test(inert) ? `"${inert.replaceAll('"', '""')}"` : inert;
 }
 
-/** Returns the manifest as `{name, blob, crc}`. It has a row for each finished copy. */
+/** Returns the manifest as `{name, blob}`. It has a row for each finished copy. */
 export function manifestFile(all) {
   const rows = all.flatMap(({ recipient, files, isZip, name: zipName }) =>
     files.map(({ name, copy }) => [recipient.name, recipient.email ?? "", isZip ? `${recipient.directory}/${name}` : name, copy.record.id, isZip ? zipName : ""]),
   );
   const text = [MANIFEST_COLUMNS, ...rows].map((row) => `${row.map(csvField).join(",")}\r\n`).join("");
-  return { name: MANIFEST_NAME, ...contentOf(new TextEncoder().encode(text), "text/csv") };
+  return { name: MANIFEST_NAME, blob: new Blob([text], { type: "text/csv" }) };
 }
 
-/** Returns one recipient's file as `{name, blob, crc}`. Throws a `StorageError` if a copy is lost. */
-export async function recipientFile({ files, isZip, name }) {
-  const loaded = await Promise.all(files.map(async (file) => ({ name: file.name, blob: await loadCopy(file.copy.key), crc: file.copy.crc })));
-  return isZip ? { name, ...zip(loaded) } : loaded[0];
+/** Returns the stored copies of a delivery as `{name, input}`. Throws a `StorageError` if one is lost. */
+const load = ({ files }) => Promise.all(files.map(async ({ name, copy }) => ({ name, input: await loadCopy(copy.key) })));
+
+/** Returns a ZIP of `{name, input}` entries. A browser keeps a large blob on its disk, which may be full. */
+async function zip(entries) {
+  try {
+    return await new Response(makeZip(entries), { headers: { "Content-Type": "application/zip" } }).blob();
+  } catch {
+    throw new Error("this browser has no space for a ZIP file of this size; free some disk space, or download for one recipient at a time");
+  }
+}
+
+/** Returns one recipient's file as `{name, blob}`. Throws if a copy is lost, or if there is no space. */
+export async function recipientFile(delivery) {
+  const copies = await load(delivery);
+  return { name: delivery.name, blob: delivery.isZip ? await zip(copies) : copies[0].input };
 }
 
 /** Returns a ZIP with the file of each recipient, and the manifest. Throws like `recipientFile`. */
 export async function batchFile(all) {
-  const files = await Promise.all(all.filter((delivery) => delivery.files.length).map(recipientFile));
+  const entries = [];
+  for (const delivery of all.filter(({ name }) => name)) {
+    const copies = await load(delivery);
+    // An inner ZIP is a stream, so the browser never holds it beside the outer one.
+    entries.push({ name: delivery.name, input: delivery.isZip ? makeZip(copies) : copies[0].input });
+  }
+  const manifest = manifestFile(all);
   const isComplete = all.every((delivery) => delivery.isComplete);
-  return { name: `marked-copies${isComplete ? "" : ".INCOMPLETE"}.zip`, ...zip([...files, manifestFile(all)]) };
+  return { name: `marked-copies${isComplete ? "" : ".INCOMPLETE"}.zip`, blob: await zip([...entries, { name: manifest.name, input: manifest.blob }]) };
 }

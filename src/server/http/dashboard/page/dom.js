@@ -1,6 +1,8 @@
 // Helpers for changing the document, used by all views. Texts from the cluster are always inserted
 // as text, never as HTML.
 
+import { sentence } from "./format.js";
+
 export const byId = (id) => document.getElementById(id);
 
 const SVG = "http://www.w3.org/2000/svg";
@@ -44,11 +46,6 @@ export function setAttr(element, name, value) {
   else if (element.getAttribute(name) !== String(value)) element.setAttribute(name, value);
 }
 
-/** Announces `text` to screen readers, unless it equals the previous announcement. */
-export function announce(text) {
-  setText(byId("announcer"), text);
-}
-
 /** Returns the colour of a CSS property such as `--accent` as `rgb()`, for use in a canvas. */
 export function cssColor(name, alpha = 1) {
   // A canvas does not support `var()` or `light-dark()`, so let an element resolve them.
@@ -62,27 +59,22 @@ export function cssColor(name, alpha = 1) {
 
 export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-/**
- * Runs `work` while `form` can be neither changed nor sent. Then returns the focus to the form's
- * button, unless `work` has moved the focus.
- */
-export async function withLocked(form, work) {
-  form.inert = true;
-  try {
-    await work();
-  } finally {
-    form.inert = false;
-    if (document.activeElement === document.body) form.querySelector("[type=submit]").focus({ preventScroll: true });
-  }
+/** Returns a description list of `[name, value]` pairs, without those whose value is missing. A value may be an element. */
+export function facts(pairs) {
+  const present = pairs.filter(([, value]) => value !== null && value !== undefined);
+  return h("dl", {}, ...present.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
 }
 
-/** Fills a description list with `name: value` pairs. A value may be an element. */
-export function setDetails(list, pairs) {
-  list.replaceChildren(
-    ...pairs
-      .filter(([, value]) => value !== null && value !== undefined)
-      .flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
-  );
+/** Returns the parts of a node's text. What stands between backticks becomes a `code` element. */
+export const prose = (text) => text.split(/`([^`]*)`/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+/** Returns a coloured paragraph. `tone` is "good", "warn", "bad" or "". */
+export const note = (tone, ...content) => h("p", { class: `message ${tone}`, role: tone === "bad" ? "alert" : null }, ...content);
+
+/** Returns a paragraph that says which `action` has failed, and why. The error's message has the advice. */
+export function errorNote(action, error) {
+  const where = error.node ? `${error.node} reports: ` : "";
+  return note("bad", h("strong", {}, `Could not ${action}. `), where, ...prose(sentence(error.message)));
 }
 
 /** Shows the end of a record id. Its start is a time, which many records share. The tooltip shows the full id. */
@@ -90,6 +82,5 @@ export const shortId = (id) => h("code", { title: id }, id.length > SHORT_ID_CHA
 
 /** Shows a full id, or a digest that is shortened to `shown` characters. The tooltip shows the full text. */
 export function code(text, shown = text.length) {
-  const element = h("code", { title: text }, text.slice(0, shown) + (shown < text.length ? "…" : ""));
-  return element;
+  return h("code", { title: text }, text.slice(0, shown) + (shown < text.length ? "…" : ""));
 }

@@ -1,93 +1,108 @@
-// A drop zone: a file input that also accepts files dropped or pasted on it.
+// A drop zone: a file input that also accepts files dropped or pasted on it. Every change of its files
+// sends an `input` event to its form.
 
-import { setText } from "./dom.js";
+import { h, setText } from "./dom.js";
 import { showImage } from "./image.js";
 import { bytes, plural, shortList } from "./format.js";
 
 /** A browser tells the type by the name. If that says nothing, the node looks at the content. */
 const mayBeImage = (file) => /^(image\/|application\/(pdf|octet-stream)$|$)/.test(file.type);
+/** A folder also has sidecar files and caches, which have no type either. So there the name decides. */
+const IMAGE_NAME = /\.(avif|bmp|gif|hei[cf]|jfif|jpe?g?|jxl|png|tiff?|webp)$/i;
 
-/**
- * @param {HTMLElement} zone a `label.drop` with an `input[type=file]`, `.drop-name` and perhaps `img`.
- *   The zone takes several images if the input has the attribute `multiple`, and then skips other files.
- * @param {() => void} changed
- */
-export function dropZone(zone, changed) {
-  const input = zone.querySelector("input");
-  const name = zone.querySelector(".drop-name");
-  const preview = zone.querySelector("img");
-  const empty = name.textContent;
+/** Returns the files in a dropped `FileSystemEntry` and in its subfolders, except for hidden ones. */
+async function filesBelow(entry) {
+  if (entry.isFile) return [await new Promise((resolve, reject) => entry.file(resolve, reject))];
+  const reader = entry.createReader();
+  const children = [];
+  // Each call returns only a part of the entries.
+  for (;;) {
+    const part = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+    if (!part.length) break;
+    children.push(...part.filter(({ name }) => !name.startsWith(".")));
+  }
+  children.sort((a, b) => a.name.localeCompare(b.name));
+  return (await Promise.all(children.map(filesBelow))).flat();
+}
 
-  const usable = () => [...input.files].filter((file) => !input.multiple || mayBeImage(file));
-  const show = () => {
-    const files = usable();
-    const size = files.reduce((sum, file) => sum + file.size, 0);
-    const chosen = files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : empty;
-    const skipped = [...input.files].filter((file) => !files.includes(file)).map((file) => file.name);
-    setText(name, skipped.length ? `${chosen}. Skipped ${shortList(skipped)}: not an image` : chosen);
-    zone.classList.toggle("filled", files.length > 0);
-    if (preview) {
-      preview.hidden = true;
-      showImage(preview, files[0], (isShown) => (preview.hidden = !isShown));
-    }
-    changed();
-  };
-  // Sends the same events as a browser does when the user chooses a file, so that the form notices
-  // dropped and pasted files too.
-  const accept = ({ files, items }) => {
-    if (!files.length) return;
-    const isDirectory = [...items].some((item) => item.webkitGetAsEntry()?.isDirectory);
+export class DropZone {
+  /**
+   * @param {HTMLElement} zone a `.drop` with an `input[type=file]`, `.drop-title`, `.drop-name` and perhaps
+   *   `img`. If the input has the attribute `multiple`, the zone takes several images and folders.
+   */
+  constructor(zone) {
+    this.zone = zone;
+    this.input = zone.querySelector("input");
+    this.hint = zone.querySelector(".drop-name").textContent;
+    /** The chosen files, without those that were skipped. */
+    this.files = [];
+    const remove = () => {
+      this.set([]);
+      this.input.focus();
+    };
+    const label = `Remove ${zone.querySelector(".drop-title").textContent.toLowerCase()}`;
+    zone.append(h("button", { type: "button", class: "remove", "aria-label": label, click: remove }, "×"));
+    this.input.addEventListener("input", () => this.read());
+    zone.addEventListener("dragover", () => zone.classList.add("over"));
+    for (const end of ["dragleave", "drop"]) zone.addEventListener(end, () => zone.classList.remove("over"));
+    zone.addEventListener("drop", (event) => this.accept(event.dataTransfer));
+    zone.addEventListener("paste", (event) => this.accept(event.clipboardData));
+  }
+
+  get file() {
+    return this.files[0] ?? null;
+  }
+
+  /** Replaces the files, as if the user had chosen them. */
+  set(files) {
     const transfer = new DataTransfer();
-    if ((input.multiple || files.length === 1) && !isDirectory) for (const file of files) transfer.items.add(file);
-    input.files = transfer.files;
-    for (const kind of ["input", "change"]) input.dispatchEvent(new Event(kind, { bubbles: true }));
-    if (!input.files.length) setText(name, input.multiple ? "Drop the files here, not their directory" : "Drop one file here, not several or a directory");
-  };
+    for (const file of files) transfer.items.add(file);
+    this.input.files = transfer.files;
+    this.input.dispatchEvent(new Event("input", { bubbles: true }));
+  }
 
-  input.addEventListener("change", show);
-  zone.addEventListener("dragover", (event) => {
-    event.preventDefault();
-    zone.classList.add("over");
-  });
-  for (const end of ["dragleave", "drop"]) zone.addEventListener(end, () => zone.classList.remove("over"));
-  zone.addEventListener("drop", (event) => {
-    event.preventDefault();
-    accept(event.dataTransfer);
-  });
-  zone.addEventListener("paste", (event) => accept(event.clipboardData));
+  /** Takes the files and folders of a `DataTransfer`. */
+  async accept(transfer) {
+    const items = [...transfer.items].filter((item) => item.kind === "file");
+    if (!items.length) return;
+    const folders = items.map((item) => item.webkitGetAsEntry()).filter((entry) => entry?.isDirectory);
+    const files = items.filter((item) => !item.webkitGetAsEntry()?.isDirectory).map((item) => item.getAsFile());
+    if (!this.input.multiple && (folders.length || files.length > 1)) return this.empty("Drop one file here, not several or a folder");
+    if (!folders.length) return this.set(files);
+    this.empty("Reading the folder…");
+    const emptied = this.files;
+    const found = await Promise.all(folders.map(filesBelow)).then((lists) => lists.flat(), () => null);
+    // The user has chosen other files meanwhile.
+    if (this.files !== emptied) return;
+    if (!found) return this.empty("This browser cannot read the folder, so choose its files");
+    const isImage = (file) => file.type.startsWith("image/") || IMAGE_NAME.test(file.name);
+    const images = [...files.filter(mayBeImage), ...found.filter(isImage)];
+    if (!images.length) return this.empty("The folder has no images");
+    this.set(images);
+    this.describe([...files, ...found].filter((file) => !images.includes(file)));
+  }
 
-  return {
-    accept,
-    get file() {
-      return usable()[0] ?? null;
-    },
-    get files() {
-      return usable();
-    },
-    clear() {
-      input.value = "";
-      show();
-    },
-  };
-}
+  empty(reason) {
+    this.set([]);
+    setText(this.zone.querySelector(".drop-name"), reason);
+  }
 
-/**
- * Ignores files that are dropped outside of a drop zone. The browser would otherwise open them
- * instead of this page.
- */
-export function guardDrops() {
-  for (const kind of ["dragover", "drop"]) addEventListener(kind, (event) => event.preventDefault());
-}
+  read() {
+    const chosen = [...this.input.files];
+    this.files = this.input.multiple ? chosen.filter(mayBeImage) : chosen;
+    this.zone.classList.toggle("filled", this.files.length > 0);
+    this.describe(chosen.filter((file) => !this.files.includes(file)));
+    const preview = this.zone.querySelector("img");
+    if (!preview) return;
+    preview.hidden = true;
+    showImage(preview, this.file, (isShown) => (preview.hidden = !isShown));
+  }
 
-/** Connects the buttons that show or hide a passphrase. */
-export function revealButtons() {
-  for (const button of document.querySelectorAll("button.reveal")) {
-    const input = button.parentElement.querySelector("input");
-    button.addEventListener("click", () => {
-      const show = input.type === "password";
-      input.type = show ? "text" : "password";
-      button.setAttribute("aria-pressed", String(show));
-      button.textContent = show ? "Hide" : "Show";
-    });
+  describe(skipped) {
+    const { files } = this;
+    const size = files.reduce((sum, file) => sum + file.size, 0);
+    const chosen = files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : this.hint;
+    const names = shortList(skipped.map((file) => file.name));
+    setText(this.zone.querySelector(".drop-name"), skipped.length ? `${chosen}. Skipped ${names}: not an image` : chosen);
   }
 }

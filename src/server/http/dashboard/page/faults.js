@@ -1,67 +1,46 @@
-// The buttons on each node of the diagram: they inject a fault, end it, or transfer leadership. A
-// command goes to the own node, which forwards it. So even a node that this browser cannot reach can be
-// restored.
+// The menu on each node of the diagram: it injects a fault, ends one, or transfers leadership. A command
+// goes to the own node, which forwards it. Start at `faultMenu`.
 
-import { newId, request, requestJson, showBusy, showError } from "./api.js";
+import { newId, request } from "./api.js";
 import { confirm } from "./confirm.js";
-import { announce, byId, h } from "./dom.js";
-import { state } from "./state.js";
-import { ownNode, reachable } from "./streams.js";
+import { byId, h } from "./dom.js";
+import { Outcome } from "./outcome.js";
+import { roleOf, state, workingLeader } from "./state.js";
+import { isOwnNodeGone, ownNode, reachable } from "./streams.js";
 
-const message = byId("fault-message");
-// A confirmation soon becomes outdated. The banner shows a fault for as long as it lasts.
-const DONE_SHOWN_MS = 8000;
-let hideTimer;
+const outcome = new Outcome(byId("fault-outcome"));
 
-const durations = (seconds) => seconds.map((s) => (s ? [String(s * 1000), `${s} s`] : ["", "until it is restored"]));
-
+/** `field` is the field of the request that takes the chosen time, in milliseconds. */
 const FAULTS = {
   crash: {
     name: "Crash",
-    text: (node) => `The process of ${node} exits immediately, as by SIGKILL. ${state.status?.temporary ? "This cluster starts it again at once." : "It stays down unless a supervisor restarts it."}`,
+    text: (node) => `The process of ${node} exits immediately, as by SIGKILL, and later starts again. A supervised node starts again at once.`,
+    field: "restart_after_ms",
+    seconds: [5, 20, 60],
   },
   freeze: {
     name: "Freeze",
-    text: (node) => `The process of ${node} is suspended, as by SIGSTOP, and resumes automatically. Its connections stay open.`,
-    choice: { label: "For", options: durations([2, 5, 10]) },
+    text: (node) => `The process of ${node} is suspended, as by SIGSTOP, and resumes by itself. Its connections stay open.`,
+    field: "duration_ms",
+    seconds: [2, 5, 10],
   },
   isolate: {
     name: "Isolate",
     text: (node) => `${node} is partitioned from the other nodes, as if its cable were pulled.`,
-    choice: { label: "For", options: durations([10, 30, 0]) },
+    field: "duration_ms",
+    seconds: [10, 30],
   },
 };
 
-function showDone(text) {
-  message.textContent = text;
-  message.className = "message good";
-  announce(text);
-  clearTimeout(hideTimer);
-  hideTimer = setTimeout(() => {
-    message.hidden = message.classList.contains("good");
-  }, DONE_SHOWN_MS);
-}
-
-/** Returns true if the command was executed. */
-async function sendAdmin(action, path, body) {
-  const node = ownNode(state.home);
-  showBusy(message, `Sending to ${node}…`);
-  try {
-    const response = await requestJson(path, {
-      method: "POST",
-      body: JSON.stringify(body),
-      headers: { "Content-Type": "application/json" },
-      node,
-      admin: true,
-      why: `To ${action}, ${node} requires its admin token.`,
-    });
-    showDone(`${response.node}: ${response.done}`);
-    return true;
-  } catch (error) {
-    showError(message, action, error);
-    if (error.status === 503 && body.node) message.append(` If the process of ${body.node} has ended, start it on its machine.`);
-    return false;
-  }
+/** Sends an admin command, and then calls `done`. The verdict shows its effect, so a success has no message. */
+function sendAdmin(action, path, body, done = () => {}) {
+  // The request gets no signal: a later command must not cancel it.
+  outcome.run(action, async () => {
+    const node = ownNode(state.home);
+    const why = `To ${action}, ${node} requires its admin token.`;
+    await request(path, { method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" }, node, admin: true, why });
+    done();
+  });
 }
 
 /** Gives an isolated leader an entry that it cannot commit. It accepts one only until it notices its isolation. */
@@ -71,37 +50,61 @@ function sendTestWrite(node) {
 }
 
 async function inject(action, node) {
-  const { name, text, choice } = FAULTS[action];
-  const getsWrite = action === "isolate" && state.leader.id === node && reachable().includes(node);
+  const { name, text, field, seconds } = FAULTS[action];
+  const options = seconds.map((s) => [String(s * 1000), `${s} s`]);
+  // Only the node itself reports its isolation. Without its stream, the page could not offer Restore.
+  const isWatched = action === "isolate" && reachable().includes(node);
+  if (isWatched) options.push(["", "until it is restored"]);
+  const getsWrite = isWatched && state.leader.id === node;
   const more = getsWrite ? " This page then sends it one test write. Watch that entry in the log." : "";
-  const chosen = await confirm({ title: `${name} ${node}?`, text: text(node) + more, action: `${name} ${node}`, choice });
+  // The nodes of a temporary cluster are supervised.
+  const hasChoice = action !== "crash" || !state.status.temporary;
+  const chosen = await confirm({ title: `${name} ${node}?`, text: text(node) + more, action: `${name} ${node}`, options: hasChoice ? options : [] });
   if (chosen === null) return;
   const body = { action, node };
-  if (chosen) body.duration_ms = Number(chosen);
-  const isDone = await sendAdmin(`${action} ${node}`, "/admin/faults", body);
-  if (isDone && getsWrite) sendTestWrite(node);
+  if (chosen) body[field] = Number(chosen);
+  sendAdmin(`${action} ${node}`, "/admin/faults", body, () => getsWrite && sendTestWrite(node));
 }
 
 async function transfer(node) {
-  const yes = await confirm({
-    title: `Make ${node} the leader?`,
-    text: `Leadership moves to ${node}. Requests wait for a moment, and none fails.`,
-    action: `Transfer to ${node}`,
-  });
-  if (yes !== null) await sendAdmin(`transfer leadership to ${node}`, "/admin/transfer-leader", { to: node });
+  const text = `Leadership moves to ${node}. Requests wait for a moment, and none fails.`;
+  if ((await confirm({ title: `Make ${node} the leader?`, text, action: `Transfer to ${node}`, options: [] })) === null) return;
+  sendAdmin(`transfer leadership to ${node}`, "/admin/transfer-leader", { to: node });
 }
 
-/** Returns the buttons of the node `name`, and a function that adapts them to its status. */
-export function faultButtons(name) {
+/** Closes the open menu, unless `target` is its own summary. */
+function closeMenu(target) {
+  const menu = document.querySelector(".faults details[open]");
+  if (!menu || menu.firstChild.contains(target)) return;
+  if (menu.contains(document.activeElement)) menu.firstChild.focus();
+  menu.open = false;
+}
+
+/**
+ * Returns the menu of the node `name`, and a function that adapts it to the node's status. It is a split
+ * button: the likeliest action needs one click, and an arrow opens the others.
+ */
+export function faultMenu(name) {
   const button = (label, click, style) => h("button", { type: "button", class: style, "aria-label": `${label} ${name}`, click }, label);
-  const faults = Object.entries(FAULTS).map(([action, fault]) => button(fault.name, () => inject(action, name), "danger"));
+  const fault = (action) => button(FAULTS[action].name, () => inject(action, name));
+  const crash = fault("crash");
   const restore = button("Restore", () => sendAdmin(`restore ${name}`, "/admin/faults/end", { node: name }), "primary");
   const lead = button("Make leader", () => transfer(name));
+  const others = h("details", {}, h("summary", { "aria-label": `More faults for ${name}` }), h("div", {}, fault("freeze"), fault("isolate"), lead));
+  const element = h("div", { class: "faults" }, crash, restore, others);
   const update = (node) => {
-    // A node that nobody reaches may have a fault that this page cannot see.
-    restore.hidden = node.healthy && !node.faults.length;
-    lead.hidden = !restore.hidden;
-    lead.disabled = state.leader.id === name || !node.voter;
+    const takesCommands = roleOf(node) !== null && !node.faults.includes("freeze") && !isOwnNodeGone();
+    // The node keeps its size, so that the diagram does not move.
+    element.classList.toggle("away", !takesCommands);
+    restore.hidden = !node.faults.length;
+    crash.hidden = !restore.hidden;
+    lead.hidden = !node.voter || !node.healthy || !restore.hidden || [null, name].includes(workingLeader());
   };
-  return { element: h("div", { class: "buttons" }, ...faults, restore, lead), update };
+  return { element, update };
+}
+
+export function startFaults() {
+  addEventListener("hashchange", () => outcome.clear());
+  addEventListener("click", ({ target }) => closeMenu(target), { capture: true });
+  addEventListener("keydown", ({ key }) => key === "Escape" && closeMenu(null));
 }

@@ -1,4 +1,6 @@
-// Shows images, and draws the differences between two of them.
+// Shows and saves images, and draws the differences between two of them.
+
+import { h } from "./dom.js";
 
 // Larger images need too much memory on a phone.
 const PIXELS_MAX = 40_000_000;
@@ -26,12 +28,11 @@ async function pixels(blob, width) {
 }
 
 /**
- * Draws the changed pixels on `canvas`, over a faint cover. Larger changes are brighter.
+ * Draws the changed pixels on `canvas`, over a faint `image`. Larger changes are brighter.
  *
  * @param {Blob} map a grey image: each pixel's value is the size of its change.
- * @returns {Promise<number>} the number of changed pixels.
  */
-export async function drawChanges(canvas, map, cover) {
+export async function drawChanges(canvas, map, image) {
   const { data, width, height } = await pixels(map);
   const step = Math.max(1, Math.ceil(width / VIEW_WIDTH));
   const [columns, rows] = [Math.ceil(width / step), Math.ceil(height / step)];
@@ -47,10 +48,8 @@ export async function drawChanges(canvas, map, cover) {
       if (value > peak[cell]) peak[cell] = value;
     }
   }
-  // The node reads formats that the browser cannot decode.
-  const background = cover ? await pixels(cover, columns).catch(() => null) : null;
+  const background = await pixels(image, columns);
   paint(canvas, { columns, rows, peak: changed < peak.length * SPARSE_FRACTION ? dilate(peak, columns, rows) : peak, background });
-  return changed;
 }
 
 /** Dilates each changed point, so that it also covers its neighbours. */
@@ -77,8 +76,8 @@ function paint(canvas, { columns, rows, peak, background }) {
   const image = context.createImageData(columns, rows);
   for (let cell = 0; cell < peak.length; cell += 1) {
     const at = cell * 4;
-    const grey = background ? (background.data[at] * 77 + background.data[at + 1] * 151 + background.data[at + 2] * 28) >> 8 : 0;
-    const faint = 12 + (grey || 0) * 0.2;
+    const grey = (background.data[at] * 77 + background.data[at + 1] * 151 + background.data[at + 2] * 28) >> 8;
+    const faint = 12 + grey * 0.2;
     // Most changes are a single step, so even these must be bright.
     const glow = peak[cell] ? Math.min(255, 150 + peak[cell] * 35) : 0;
     image.data[at] = glow || faint;
@@ -89,26 +88,27 @@ function paint(canvas, { columns, rows, peak, background }) {
   context.putImageData(image, 0, 0);
 }
 
-/** Decodes base64 into a `Uint8Array`. */
-export function decodeBase64(text) {
+/** Decodes base64 into a blob. */
+export function fromBase64(text, type) {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i += 1) bytes[i] = binary.charCodeAt(i);
-  return bytes;
+  return new Blob([bytes], { type });
 }
-
-export const fromBase64 = (text, type) => new Blob([decodeBase64(text)], { type });
 
 /** Lets the browser download `blob` as a file. */
 export function saveBlob(blob, name) {
-  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(blob), download: name });
+  const link = h("a", { href: URL.createObjectURL(blob), download: name });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_START_MS);
 }
 
+/** Returns a link that looks like a button, and saves `blob` under `name`. */
+export const downloadLink = (id, label, blob, name) => showBlob(h("a", { id, class: "button primary", download: name }, label), blob);
+
 const urls = new WeakMap();
 
-/** Shows `blob` in an `img`, or links to it from an `a`. Frees the element's previous blob. */
+/** Shows `blob` in an `img`, or links to it from an `a`. Frees the element's previous blob, and returns the element. */
 export function showBlob(element, blob) {
   const old = urls.get(element);
   if (old) URL.revokeObjectURL(old);
@@ -117,6 +117,7 @@ export function showBlob(element, blob) {
   const attribute = element instanceof HTMLImageElement ? "src" : "href";
   if (url) element.setAttribute(attribute, url);
   else element.removeAttribute(attribute);
+  return element;
 }
 
 /**

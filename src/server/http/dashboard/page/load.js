@@ -2,11 +2,11 @@
 // when the page is closed. Its records are test records: the page deletes them at the end, and the
 // cluster does so if the page was closed.
 
-import { request, newId, showError } from "./api.js";
+import { request, newId } from "./api.js";
 import { TimeChart, saveCharts } from "./charts.js";
-import { announce, byId, setDetails, setText } from "./dom.js";
-import { onShown } from "./router.js";
-import { nodes, on, state } from "./state.js";
+import { byId, errorNote, facts, h, setText } from "./dom.js";
+import { Outcome, onSubmit, resultHead } from "./outcome.js";
+import { nodes, state, workingLeader } from "./state.js";
 import { reachable } from "./streams.js";
 import { millis, number, rate } from "./format.js";
 
@@ -16,31 +16,29 @@ const END_TIMEOUT_MS = 2000;
 const SECRET = new Blob([new Uint8Array(1024).map((_, i) => (i * 73) % 251)]);
 
 const form = byId("bench-form");
-const message = byId("bench-message");
-const charts = {};
-let load = null;
+const outcome = new Outcome(byId("bench-outcome"), { form, worksOnAnyNode: true });
 
 // ---- Requests ----
 
-const writeHeaders = () => ({ "Idempotency-Key": newId(), "X-Test-Run": load.id });
+const writeHeaders = (run) => ({ "Idempotency-Key": newId(), "X-Test-Run": run.id });
 
-function embed(node, signal) {
+function embed(node, run) {
   const body = new FormData();
   body.set("file", SECRET);
-  return request("/api/v1/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders() } });
+  return request("/api/v1/embed", { node, signal: run.signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders(run) } });
 }
 
-function extract(node, signal, image) {
+function extract(node, run, image) {
   const body = new FormData();
   body.set("file", image);
-  return request("/api/v1/extract", { node, signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
+  return request("/api/v1/extract", { node, signal: run.signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
 }
 
 const WORKLOADS = {
-  commit: (node, signal) => request("/api/commit", { node, signal, method: "POST", headers: writeHeaders() }),
+  commit: (node, run) => request("/api/commit", { node, signal: run.signal, method: "POST", headers: writeHeaders(run) }),
   embed,
-  extract: (node, signal) => extract(node, signal, load.image),
-  roundtrip: async (node, signal) => extract(node, signal, await (await embed(node, signal)).blob()),
+  extract: (node, run) => extract(node, run, run.image),
+  roundtrip: async (node, run) => extract(node, run, await (await embed(node, run)).blob()),
 };
 
 /**
@@ -55,7 +53,7 @@ async function client(run, first) {
     const node = up.length ? up[(first + turn) % up.length] : state.home;
     const sent = performance.now();
     try {
-      await WORKLOADS[plan.mode](node, signal);
+      await WORKLOADS[plan.mode](node, run);
       run.succeeded(node, performance.now() - sent);
     } catch (error) {
       if (signal.aborted || error.name === "AbortError") return;
@@ -68,10 +66,10 @@ async function client(run, first) {
 }
 
 class Run {
-  constructor(plan) {
-    const controller = new AbortController();
-    Object.assign(this, { id: newId(), plan, signal: controller.signal, cancel: () => controller.abort(), started: performance.now() });
-    Object.assign(this, { ok: 0, failed: 0, lastError: null, times: [], recent: [], perNode: {}, last: performance.now(), gap: 0, elections: 0 });
+  /** @param {AbortSignal} signal cancels the run. */
+  constructor(plan, signal) {
+    Object.assign(this, { id: newId(), plan, signal, started: performance.now(), last: performance.now(), leader: workingLeader() });
+    Object.assign(this, { ok: 0, failed: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
   }
 
   succeeded(node, elapsed_ms) {
@@ -93,100 +91,84 @@ function quantile(times, part) {
 
 // ---- Charts and report ----
 
-const linesOf = (names) => names.map((label, i) => ({ label, color: NODE_COLORS[i % NODE_COLORS.length] }));
+function makeCharts(signal) {
+  const line = (label, color) => ({ label, color });
+  const nodeLines = nodes().map((node, i) => line(node.id, NODE_COLORS[i % NODE_COLORS.length]));
+  return {
+    rate: new TimeChart({ title: "Requests per second", lines: [{ ...line("ok/s", "--c1"), fill: true }, line("failed/s", "--bad")] }, signal),
+    latency: new TimeChart({ title: "Latency", unit: " ms", lines: [line("p50", "--c2"), line("p95", "--c3"), line("p99", "--c4")] }, signal),
+    nodes: new TimeChart({ title: "Responses per second, by node", lines: nodeLines }, signal),
+  };
+}
 
-function tick(run, before) {
+/** Adds what has happened since the counts `before` to the charts, and returns the present counts. */
+function tick(run, charts, before) {
   const t_s = (performance.now() - run.started) / 1000;
   const s = Math.max(t_s - before.t_s, 0.001);
-  const names = nodes().map((node) => node.id);
-  const perSecond = (now, then) => (now - (then ?? 0)) / s;
-  charts.nodes.setLines(linesOf(names));
+  const perSecond = (now = 0, then = 0) => (now - then) / s;
+  const leader = workingLeader() ?? run.leader;
+  if (run.leader && leader !== run.leader) {
+    run.elections += 1;
+    for (const chart of Object.values(charts)) chart.mark(t_s, `${leader} leads`);
+  }
+  run.leader = leader;
   charts.rate.add(t_s, [perSecond(run.ok, before.ok), perSecond(run.failed, before.failed)]);
   charts.latency.add(t_s, [0.5, 0.95, 0.99].map((part) => quantile(run.recent, part)));
-  charts.nodes.add(t_s, names.map((name) => perSecond(run.perNode[name] ?? 0, before.perNode[name])));
-  for (const chart of Object.values(charts)) chart.show();
-  setText(byId("bench-now"), `${number(run.ok)} ok, ${number(run.failed)} failed, ${rate(perSecond(run.ok, before.ok))}/s, p95 ${millis(quantile(run.recent, 0.95))}`);
+  charts.nodes.add(t_s, charts.nodes.lines.map(({ label }) => perSecond(run.perNode[label], before.perNode[label])));
   run.recent = [];
   return { t_s, ok: run.ok, failed: run.failed, perNode: { ...run.perNode } };
 }
 
-function showReport(run) {
+const counts = (run) => `${number(run.ok)} ok, ${number(run.failed)} failed`;
+
+function report(run) {
   const now = performance.now();
   const elapsed_s = (now - run.started) / 1000;
   const latency = (part) => millis(quantile(run.times, part));
-  byId("bench-report").hidden = false;
-  setDetails(byId("bench-details"), [
-    ["Requests", `${number(run.ok)} ok, ${number(run.failed)} failed`],
+  return facts([
+    ["Requests", counts(run)],
     ["Throughput", `${rate(run.ok / elapsed_s)}/s for ${elapsed_s.toFixed(1)} s`],
     ["Latency", `p50 ${latency(0.5)}, p95 ${latency(0.95)}, p99 ${latency(0.99)}, at most ${latency(1)}`],
     ["Longest gap", `${millis(Math.max(run.gap, now - run.last))} in which no request succeeded`],
-    ["Leader changes", number(run.elections)],
+    ["Leader changes", nodes().length > 1 ? number(run.elections) : null],
   ]);
 }
 
-function showState(text) {
-  byId("bench-start").disabled = load !== null;
-  byId("bench-cancel").hidden = load === null;
-  setText(byId("bench-state"), text);
-}
-
-async function start(submit) {
-  submit.preventDefault();
+async function sendLoad({ signal, progress, show }) {
   const { mode, clients, amount, unit } = form.elements;
-  const plan = { mode: mode.value, [unit.value]: Number(amount.value) };
-  message.hidden = true;
-  byId("bench-report").hidden = true;
-  for (const chart of Object.values(charts)) chart.clear();
-  const run = new Run(plan);
-  load = run;
-  showState("running");
+  const cancel = new AbortController();
+  const run = new Run({ mode: mode.value, [unit.value]: Number(amount.value) }, AbortSignal.any([signal, cancel.signal]));
   try {
-    if (plan.mode === "extract") run.image = await (await embed(undefined, run.signal)).blob();
+    progress("Starting…");
+    if (run.plan.mode === "extract") run.image = await (await embed(reachable()[0], run)).blob();
+    const charts = makeCharts(signal);
+    const pictures = Object.values(charts).map((chart) => chart.element);
+    const live = h("p", { id: "bench-now", class: "quiet n" }, counts(run));
+    show(resultHead("Running", h("button", { type: "button", id: "bench-cancel", click: () => cancel.abort() }, "Cancel")), live, ...pictures);
     run.started = performance.now();
     run.last = run.started;
     let before = { t_s: 0, ok: 0, failed: 0, perNode: {} };
-    const timer = setInterval(() => (before = tick(run, before)), TICK_MS);
+    const timer = setInterval(() => {
+      before = tick(run, charts, before);
+      setText(live, counts(run));
+    }, TICK_MS);
     await Promise.all(Array.from({ length: Number(clients.value) }, (_, first) => client(run, first)));
     clearInterval(timer);
+    signal.throwIfAborted();
     // The rate of a short rest would be far too high or too low.
-    if (!before.t_s || performance.now() - run.started - before.t_s * 1000 > TICK_MS / 2) tick(run, before);
-    setText(byId("bench-now"), `${number(run.ok)} ok, ${number(run.failed)} failed`);
-    showReport(run);
-    if (run.lastError) showError(message, `complete ${number(run.failed)} of the requests`, run.lastError);
-  } catch (error) {
-    showError(message, "start the load", error);
+    if (!before.t_s || performance.now() - run.started - before.t_s * 1000 > TICK_MS / 2) tick(run, charts, before);
+    const save = h("button", { type: "button", id: "charts-save", click: () => saveCharts(Object.values(charts), "stegcluster-load.png") }, "Save the charts");
+    const failure = run.lastError && errorNote(`complete ${number(run.failed)} of the requests`, run.lastError);
+    show(resultHead(cancel.signal.aborted ? "Cancelled" : "Done", save), failure, report(run), ...pictures);
+  } finally {
+    // Ignore errors: the run then expires.
+    request(`/api/test-runs/${run.id}/end`, { node: state.primary, method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
   }
-  // Ignore errors: the run then expires.
-  await request(`/api/test-runs/${run.id}/end`, { node: state.primary, method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
-  load = null;
-  showState(run.signal.aborted ? "cancelled" : "done");
-  announce(`The load is ${run.signal.aborted ? "cancelled" : "done"}`);
 }
 
 export function startLoad() {
-  charts.rate = new TimeChart(byId("chart-rate"), { unit: "", lines: [{ label: "ok/s", color: "--c1", fill: true }, { label: "failed/s", color: "--bad" }] });
-  charts.latency = new TimeChart(byId("chart-latency"), { unit: " ms", lines: [{ label: "p50", color: "--c2" }, { label: "p95", color: "--c3" }, { label: "p99", color: "--c4" }] });
-  charts.nodes = new TimeChart(byId("chart-nodes"), { unit: "", lines: [{ label: "node", color: "--c1" }] });
-  byId("charts-save").addEventListener("click", () => {
-    const titled = Object.values(charts).map((chart) => [chart.container.previousElementSibling.textContent, chart]);
-    saveCharts(titled, "stegcluster-load.png");
-  });
-  form.addEventListener("submit", start);
-  byId("bench-cancel").addEventListener("click", () => load?.cancel());
+  onSubmit(form, () => outcome.run("start the load", sendLoad));
   form.elements.unit.addEventListener("change", () => {
     form.elements.amount.value = form.elements.unit.value === "seconds" ? 15 : 200;
-  });
-  let leader = null;
-  on("status", ({ nodes, leader_id }) => {
-    if (!load) charts.nodes.setLines(linesOf(nodes.map((node) => node.id)));
-    else if (leader_id && leader && leader_id !== leader) {
-      load.elections += 1;
-      const t_s = (performance.now() - load.started) / 1000;
-      for (const chart of Object.values(charts)) chart.mark(t_s, leader_id);
-    }
-    leader = leader_id ?? leader;
-  });
-  onShown("load", () => {
-    for (const chart of Object.values(charts)) chart.show();
   });
 }

@@ -1,15 +1,13 @@
 // Starts the dashboard: first the views, then the event streams, so that the views miss no event.
 
 import { startAccess } from "./access.js";
+import { startAvailability } from "./availability.js";
 import { startCluster } from "./cluster.js";
-import { startConfirm } from "./confirm.js";
 import { byId } from "./dom.js";
-import { guardDrops, revealButtons } from "./drop.js";
 import { startExtract } from "./extract.js";
 import { startEmbed } from "./embed.js";
-import { startEvents } from "./events.js";
+import { startFaults } from "./faults.js";
 import { startLoad } from "./load.js";
-import { startLog } from "./log.js";
 import { startMark } from "./mark.js";
 import { startRecords } from "./records.js";
 import { startReplay } from "./replay.js";
@@ -17,6 +15,7 @@ import { startRing } from "./ring.js";
 import { startRouter } from "./router.js";
 import { startStreams } from "./streams.js";
 import { startTrace } from "./trace.js";
+import { startVerdict } from "./verdict.js";
 
 /** The style sheet lays out a page in full screen for a projector. */
 function startProjector() {
@@ -28,16 +27,33 @@ function startProjector() {
   addEventListener("hashchange", leave);
 }
 
+/** Connects the controls that several views have. */
+function startControls() {
+  // A browser would open a dropped file instead of this page.
+  for (const kind of ["dragover", "drop"]) addEventListener(kind, (event) => event.preventDefault());
+  for (const button of document.querySelectorAll("dialog .close")) {
+    button.addEventListener("click", () => button.closest("dialog").close("cancel"));
+  }
+  for (const button of document.querySelectorAll("button.reveal")) {
+    const input = button.parentElement.querySelector("input");
+    button.addEventListener("click", () => {
+      const show = input.type === "password";
+      input.type = show ? "text" : "password";
+      button.setAttribute("aria-pressed", String(show));
+      button.textContent = show ? "Hide" : "Show";
+    });
+  }
+}
+
 startProjector();
+startControls();
 startAccess();
-startConfirm();
-guardDrops();
-revealButtons();
+startVerdict();
+startAvailability();
 startCluster();
 startRing();
-startLog();
+startFaults();
 startReplay();
-startEvents();
 startEmbed();
 startExtract();
 startMark();

@@ -1,12 +1,13 @@
 // The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the downloads
 // (`delivery.js`). Start at `mark`.
 
-import { showBusy, showMissing, showError, warningText } from "./api.js";
+import { warningText } from "./api.js";
 import { Batch } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
-import { byId, h, setAttr, setText, withLocked } from "./dom.js";
-import { dropZone } from "./drop.js";
+import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
+import { DropZone } from "./drop.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
+import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { addressNote, hasRecipients, readRecipients, startRecipients } from "./recipients.js";
 import { recordLine } from "./records.js";
 import { cleanStorage, loadCopy } from "./storage.js";
@@ -14,134 +15,105 @@ import { bytes, number, plural, shortList } from "./format.js";
 
 /** After Stop, the current copy may take this long. Its record may exist already, so it is worth a wait. */
 const STOP_GRACE_MS = 3000;
-/** While a batch runs, the rows are drawn this often. */
-const REDRAW_INTERVAL_MS = 500;
+const ADVICE = "Send each recipient only their own file. The ZIP with everything and the manifest name all recipients, so keep them to yourself.";
 
 const form = byId("mark-form");
-const message = byId("mark-message");
-const result = byId("mark-result");
-const progress = byId("mark-progress");
-const stopButton = byId("mark-stop");
-const summary = byId("mark-summary");
-const downloadMessage = byId("mark-zip-message");
-const before = byId("mark-before");
-const after = byId("mark-after");
+const outcome = new Outcome(byId("mark-outcome"), { form });
+const images = new DropZone(byId("mark-image"));
 
-/** The batch whose copies are shown, or null. */
-let batch = null;
-/** The elements of each recipient's row, in the order of `batch.rows`. */
-let rows = [];
-/** Stops the running batch. Null if none runs. */
-let stopBatch = null;
-
-const images = dropZone(byId("mark-image"), () => (message.hidden = true));
-
-const allDeliveries = () => deliveries(batch.rows, batch.files.length);
+/** The last batch, or null. Its copies outlast a change of the form: the same input shows them again. */
+let latest = null;
 
 // ---- Running a batch ----
 
-async function mark(submit) {
-  submit.preventDefault();
-  if (!images.file) return showMissing(message, "Choose an image first.", form.elements.file);
-  if (!hasRecipients()) return showMissing(message, "Name at least one recipient.", form.elements.names);
-  await withLocked(form, async () => {
-    const stop = new AbortController();
-    const abort = new AbortController();
-    setRunning(() => {
-      stop.abort();
-      setTimeout(() => abort.abort(), STOP_GRACE_MS);
-    });
-    const redraw = setInterval(showBatch, REDRAW_INTERVAL_MS);
-    const earlier = batch;
-    await runBatch({ stop: stop.signal, abort: abort.signal });
-    clearInterval(redraw);
-    if (batch) await showComparison();
-    setRunning(null);
-    // If the list was rejected, the earlier copies stay. Their summary would look like a new success.
-    summary.hidden = batch === earlier;
-    if (!summary.hidden && message.hidden) result.querySelector("h2").focus();
-  });
+async function mark({ signal, progress, show }) {
+  progress("Reading the list…");
+  const { recipients } = await readRecipients(signal);
+  const { title, format, background, metadata } = form.elements;
+  const batch = new Batch(images.files, recipients, { title: title.value.trim(), format: format.value, background: background.value, metadata: metadata.value });
+  latest = { batch, isRunning: true };
+  const failure = await runBatch(batch, show).finally(() => (latest.isRunning = false));
+  show(...(await result(batch, failure)));
 }
 
-/** Parses the list, makes the missing copies, and shows the error that ends the batch early. */
-async function runBatch(signals) {
-  const { title, format, background, metadata } = form.elements;
-  const options = { title: title.value.trim(), format: format.value, background: background.value, metadata: metadata.value };
-  let action = "read the list of recipients";
+/** Makes the missing copies, and shows the progress. Returns a note on the error that ended the batch early, or null. */
+async function runBatch(batch, show) {
+  const stop = new AbortController();
+  const abort = new AbortController();
+  const stopButton = h("button", { type: "button", id: "mark-stop" }, "Stop");
+  stopButton.addEventListener("click", () => {
+    setText(stopButton, "Stopping…");
+    stop.abort();
+    setTimeout(() => abort.abort(), STOP_GRACE_MS);
+  });
+  const bar = h("progress", { "aria-label": "Finished copies" });
+  const text = h("p", { id: "mark-progress-text", class: "quiet note" });
+  show(resultHead("Marking", stopButton), bar, text);
+  // A stray key must not end a long batch.
+  form.inert = true;
+  let action = "prepare the copies";
   try {
-    showProgress("Reading the list…", null);
-    const next = new Batch(images.files, await readRecipients(signals.stop), options);
-    action = "prepare the copies";
-    await next.plan(signals.stop, (file) => showProgress(`Reading ${file.name}…`, null));
-    replaceBatch(next);
-    await batch.run(signals, (file, recipient) => {
+    await batch.plan(stop.signal, (file) => setText(text, `Reading ${file.name}…`));
+    await batch.run({ stop: stop.signal, abort: abort.signal }, (file, recipient) => {
       const finished = batch.copies.length + batch.failed;
       action = `mark ${file.name} for ${recipient.name}`;
-      showProgress(`Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${file.name} for ${recipient.name}…`, finished / batch.total);
+      setText(text, `Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${file.name} for ${recipient.name}…`);
+      setAttr(bar, "value", finished / batch.total);
     });
+    return null;
   } catch (error) {
-    showError(message, action, error);
+    return error.name === "AbortError" ? null : errorNote(action, error);
+  } finally {
+    form.inert = false;
   }
-}
-
-/** Switches the view to a running batch that `stop` ends. Null switches back. */
-function setRunning(stop) {
-  stopBatch = stop;
-  byId("mark-running").hidden = !stop;
-  if (stop) {
-    for (const element of [message, downloadMessage, summary]) element.hidden = true;
-    setText(stopButton, "Stop");
-    // The focus would otherwise stay in the locked form. Stop does not get it, because a second
-    // press of Enter would end the batch.
-    byId("mark-running").focus();
-  }
-  showBatch();
-}
-
-/** @param {number|null} share of the finished copies; null if it is unknown. */
-function showProgress(text, share) {
-  setText(byId("mark-progress-text"), text);
-  setAttr(progress, "value", share);
 }
 
 // ---- The result ----
 
-function replaceBatch(next) {
-  batch = next;
-  rows = batch.rows.map((_, index) => {
-    const text = h("div");
-    const button = h("button", { type: "button", click: () => downloadFor(index) }, "Download");
-    return { element: h("li", {}, text, button), text, button, shown: null };
-  });
-  byId("mark-copies").replaceChildren(...rows.map((row) => row.element));
-  byId("mark-figure").hidden = true;
-  byId("mark-empty").hidden = true;
-  result.hidden = false;
-  showBatch();
+async function result(batch, failure) {
+  const { copies, total } = batch;
+  const failures = h("div", { id: "mark-failures" }, failure, ...batch.failures.map(({ file, names, error }) => errorNote(`mark ${file.name} for ${shortList(names)}`, error)));
+  if (!copies.length) return [resultHead("No copies"), summary(batch), failures];
+  const all = deliveries(batch.rows, batch.files.length);
+  const rows = all.map((delivery) => recipientRow(delivery, batch.files.length));
+  // The copies are in the browser, so they can be saved even if the node is gone.
+  const downloading = new Outcome(h("div"), { worksOnAnyNode: true });
+  /** Returns a button that saves the file from `make`. That file has the copies of the deliveries in `included`. */
+  const downloadButton = (label, props, make, included) => {
+    const click = () =>
+      downloading.run("prepare the download", async ({ progress, show }) => {
+        progress("Preparing the download…");
+        const { blob, name } = await make();
+        saveBlob(blob, name);
+        for (const delivery of included) {
+          for (const { copy } of delivery.files) copy.isDownloaded = true;
+          rows[all.indexOf(delivery)].classList.add("downloaded");
+        }
+        show();
+      });
+    return h("button", { type: "button", ...props, click }, label);
+  };
+  for (const [index, delivery] of all.entries()) {
+    if (delivery.name) rows[index].append(downloadButton("Download", { "aria-label": `Download ${delivery.name}` }, () => recipientFile(delivery), [delivery]));
+  }
+  const zipLabel = copies.length === total ? "Download all (ZIP)" : "Download what is finished (ZIP)";
+  const zipButton = total > 1 ? downloadButton(zipLabel, { id: "mark-zip", class: "primary" }, () => batchFile(all), all) : null;
+  return [
+    resultHead("Marked copies", zipButton, downloadButton("Manifest (CSV)", { id: "mark-manifest" }, () => manifestFile(all), [])),
+    downloading.element,
+    summary(batch),
+    failures,
+    h("div", { id: "mark-warnings" }, ...warningsOf(copies)),
+    h("p", { class: "quiet note" }, ADVICE),
+    h("ul", { id: "mark-copies", class: "copies" }, ...rows),
+    await comparison(batch),
+  ];
 }
 
-function showBatch() {
-  if (!batch) return;
-  allDeliveries().forEach((delivery, index) => showRow(rows[index], delivery));
-  const { copies } = batch;
-  byId("mark-failures").replaceChildren(...batch.failures.map(failureItem));
-  byId("mark-warnings").replaceChildren(...warningItems(copies));
-  showSummary(copies);
-  byId("mark-manifest").hidden = stopBatch !== null || !copies.length;
-  byId("mark-zip").hidden = stopBatch !== null || !copies.length || batch.total === 1;
-  setText(byId("mark-zip"), copies.length === batch.total ? "Download all (ZIP)" : "Download what is finished (ZIP)");
-}
-
-function showRow(row, { recipient, files, isZip, isComplete, name }) {
+function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount) {
   const copies = files.map((file) => file.copy);
-  const isDownloaded = copies.length > 0 && copies.every((copy) => copy.isDownloaded);
-  // Draw only what has changed, so that a button in the row keeps the focus.
-  const state = `${copies.length} ${isDownloaded} ${stopBatch !== null}`;
-  if (row.shown === state) return;
-  row.shown = state;
-
   const size = bytes(copies.reduce((sum, copy) => sum + copy.size, 0));
-  const count = `${number(copies.length)} of ${plural(batch.files.length, "copy", "copies")}`;
+  const count = `${number(copies.length)} of ${plural(imageCount, "copy", "copies")}`;
   const line =
     isComplete && !isZip
       ? recordLine(recipient.name, `${name}, ${size}`, copies[0].record)
@@ -150,33 +122,23 @@ function showRow(row, { recipient, files, isZip, isComplete, name }) {
   const pill = (tone, text) => [" ", h("span", { class: `pill ${tone}` }, text)];
   line.firstChild.after(
     addressNote(recipient) ?? "",
-    ...(!isComplete && !stopBatch ? pill("bad", "incomplete") : []),
+    ...(isComplete ? [] : pill("bad", "incomplete")),
     ...(weak ? pill("warn", isZip ? plural(weak, "weak watermark") : "weak watermark") : []),
     ...(isComplete && !weak ? pill("good", isZip ? "strong watermarks" : "strong watermark") : []),
-    ...(isDownloaded ? pill("", "downloaded") : []),
   );
-  row.text.replaceChildren(line);
-  row.button.hidden = !isComplete && (!copies.length || stopBatch !== null);
-  setAttr(row.button, "aria-label", name ? `Download ${name}` : null);
+  return h("li", { class: copies.length > 0 && copies.every((copy) => copy.isDownloaded) ? "downloaded" : null }, line);
 }
 
-function failureItem({ file, names, error }) {
-  const item = h("li");
-  showError(item, `mark ${file.name} for ${shortList(names)}`, error);
-  return item;
-}
-
-/** Returns an item for each different warning, with the images that it is about. */
-function warningItems(copies) {
+/** Returns a note for each different warning, with the images that it is about. */
+function warningsOf(copies) {
   const originals = new Map();
   for (const { original, warnings } of copies) {
     for (const warning of warnings.map(warningText)) originals.set(warning, (originals.get(warning) ?? new Set()).add(original));
   }
-  return [...originals].map(([warning, names]) => h("li", { class: "message warn" }, h("strong", {}, `${shortList([...names])}: `), warning));
+  return [...originals].map(([warning, names]) => note("warn", h("strong", {}, `${shortList([...names])}: `), ...prose(warning)));
 }
 
-function showSummary(copies) {
-  const { total, failed } = batch;
+function summary({ copies, total, failed }) {
   const weak = copies.filter((copy) => copy.isWeak).length;
   const warned = copies.filter((copy) => copy.warnings.length).length;
   const left = total - copies.length - failed;
@@ -185,75 +147,43 @@ function showSummary(copies) {
     failed && `${number(failed)} failed.`,
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
-    left && `Stopped with ${number(left)} left. Press Mark to continue.`,
-    failed && !left && copies.length && "Correct or leave out what failed, and press Mark again: finished copies are kept.",
+    left && `Stopped with ${number(left)} left.`,
+    (failed || left) && copies.length && "Another press of Mark keeps the finished copies.",
   ];
-  setText(summary, parts.filter(Boolean).join(" "));
-  summary.className = `message ${failed || left ? "bad" : weak || warned ? "warn" : "good"}`;
+  let tone = weak || warned ? "warn" : "good";
+  if (failed || left) tone = "bad";
+  return h("p", { id: "mark-summary", class: `message ${tone}` }, parts.filter(Boolean).join(" "));
 }
 
-/** Shows the first copy, and a button that flips to its original. */
-async function showComparison() {
-  const row = batch.rows.find((row) => row.copies.length);
-  const copy = row?.copies[0];
+/** Returns a figure of the first copy, with a button that flips to its original. Returns null if the copy is lost. */
+async function comparison(batch) {
+  const { recipient, slots, copies } = batch.rows.find((row) => row.copies.length);
+  const [{ key }] = copies;
   // A download reports a lost copy, so no error is shown here.
-  const blob = copy && (await loadCopy(copy.key).catch(() => null));
-  if (!blob) return;
-  showImage(before, row.slots.find((slot) => slot.key === copy.key).file, (isShown) => {
-    byId("mark-flip").hidden = !isShown;
-    byId("mark-no-original").hidden = isShown;
-  });
-  showBlob(after, blob);
-  flip(true, row.recipient.name);
-  byId("mark-figure").hidden = false;
-}
-
-/** Shows the copy or the original, in the same place. */
-function flip(toCopy, recipient = after.dataset.for) {
-  after.dataset.for = recipient;
-  before.classList.toggle("away", toCopy);
-  after.classList.toggle("away", !toCopy);
-  setText(byId("mark-shown"), toCopy ? `The copy for ${recipient}` : "The original");
-}
-
-// ---- Downloads ----
-
-/** Saves the file that `pending` resolves to. It contains the copies of the deliveries in `included`. */
-async function download(pending, included) {
-  showBusy(downloadMessage, "Preparing the download…");
-  try {
-    const { blob, name } = await pending;
-    saveBlob(blob, name);
-    for (const { copy } of included.flatMap((delivery) => delivery.files)) copy.isDownloaded = true;
-    downloadMessage.hidden = true;
-    showBatch();
-  } catch (error) {
-    showError(downloadMessage, "prepare the download", error);
-  }
-}
-
-function downloadFor(index) {
-  const delivery = allDeliveries()[index];
-  download(recipientFile(delivery), [delivery]);
-}
-
-function downloadAll() {
-  const all = allDeliveries();
-  download(batchFile(all), all);
+  const blob = await loadCopy(key).catch(() => null);
+  if (!blob) return null;
+  const before = h("img", { id: "mark-before", class: "away", alt: "The original", decoding: "sync" });
+  const after = showBlob(h("img", { id: "mark-after", alt: "The marked copy", decoding: "sync" }), blob);
+  const copyCaption = `The copy for ${recipient.name}`;
+  const caption = h("span", { id: "mark-shown", "aria-live": "polite" }, copyCaption);
+  const flip = () => {
+    after.classList.toggle("away");
+    setText(caption, before.classList.toggle("away") ? copyCaption : "The original");
+  };
+  const button = h("button", { type: "button", id: "mark-flip", class: "small", click: flip }, "Flip");
+  showImage(before, slots.find((slot) => slot.key === key).file, (isShown) => isShown || button.replaceWith("This browser cannot show the original."));
+  return h("figure", { id: "mark-figure" }, h("div", { class: "frame flip" }, before, after), h("figcaption", {}, button, " ", caption));
 }
 
 export function startMark() {
   cleanStorage();
   startRecipients();
-  form.addEventListener("submit", mark);
-  stopButton.addEventListener("click", () => {
-    setText(stopButton, "Stopping…");
-    stopBatch();
-  });
-  byId("mark-zip").addEventListener("click", downloadAll);
-  byId("mark-manifest").addEventListener("click", () => download(manifestFile(allDeliveries()), []));
-  byId("mark-flip").addEventListener("click", () => flip(after.classList.contains("away")));
   addEventListener("beforeunload", (event) => {
-    if (stopBatch || batch?.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
+    if (latest?.isRunning || latest?.batch.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
+  });
+  onSubmit(form, () => {
+    if (!images.file) outcome.reject("Choose an image first.", form.elements.file);
+    else if (!hasRecipients()) outcome.reject("Name at least one recipient.", form.elements.names);
+    else outcome.run("read the list of recipients", mark);
   });
 }

@@ -15,7 +15,7 @@ const SKIP_REASONS = {
   unreadable: "changed, moved or deleted since it was chosen",
 };
 
-/** @typedef {{file: File, isStale: boolean, signal: AbortSignal, onProgress: (text: string) => void}} Query */
+/** @typedef {{file: File, isStale: boolean, signal: AbortSignal, progress: (text: string) => void}} Query */
 
 /**
  * Traces `query.file` with those of `files` from which copies were marked.
@@ -26,12 +26,10 @@ const SKIP_REASONS = {
  */
 export async function traceWithOriginals(query, files) {
   if (files.length > ORIGINALS_MAX) {
-    const error = new Error(`this page takes at most ${ORIGINALS_MAX} originals, and you have chosen ${files.length}`);
-    error.advice = "Choose the likely ones, or use the command line, which can search a whole folder.";
-    throw error;
+    throw new Error(`this page takes at most ${ORIGINALS_MAX} originals, and you have chosen ${files.length}; choose the likely ones, or use \`stegcluster trace\`, which searches a whole folder`);
   }
   const { originals, notes } = await findOriginals(query, files);
-  query.onProgress("Tracing the image…");
+  query.progress("Tracing the image…");
   const response = await requestJson(...traceRequest("/api/v1/trace", "application/json", query, originals));
   return { response, sent: originals, notes };
 }
@@ -49,7 +47,7 @@ async function findOriginals(query, files) {
   let freeBytes = FILES_BYTES_MAX - query.file.size;
   const skipped = new Map(Object.keys(SKIP_REASONS).map((role) => [role, []]));
   for (const [index, file] of files.entries()) {
-    query.onProgress(`Checking original ${index + 1} of ${files.length}…`);
+    query.progress(`Checking original ${index + 1} of ${files.length}…`);
     if (file.size > freeBytes) {
       skipped.get("tooLarge").push(file.name);
       continue;

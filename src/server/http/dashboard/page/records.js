@@ -1,80 +1,82 @@
 // The Records view: shows the ledger page by page, newest first, with filters and a text search.
 
-import { requestJson, showError } from "./api.js";
-import { byId, code, setDetails, h, setText, shortId } from "./dom.js";
+import { fileDigest, requestJson } from "./api.js";
+import { byId, code, facts, h, shortId } from "./dom.js";
+import { Outcome, onSubmit, typingPause } from "./outcome.js";
 import { onShown } from "./router.js";
-import { sha256 } from "./sha256.js";
 import { mustReadStale } from "./streams.js";
 import { NONE, bytes, plural } from "./format.js";
 
 const PAGE = 25;
-const DEBOUNCE_MS = 250;
+const COLUMNS = ["Record", "Created", "For", "Title", "By", "Method", "Image"];
 
-const rows = byId("records-table").tBodies[0];
-const message = byId("records-message");
-/** The shown page begins after this id; null on the first page. */
-let after = null;
-/** The values of `after` for the pages before it. */
-let cursors = [];
-let next = null;
-/** The parameters `q` and `since`. Empty values are not sent. */
-let filters = {};
-/** A part of the recipient's name. The page filters by it, because the parameter `for` needs the whole name. */
-let namePart = "";
-/** A promise of the chosen image's digest, or null. */
-let image = null;
-let generation = 0;
-let timer = 0;
+const form = byId("records-form");
+const outcome = new Outcome(byId("records-outcome"), { form });
 
-/**
- * Shows the page that begins after `from`; `before` becomes its `cursors`. The old page stays until
- * the new one has arrived.
- */
-async function load(from = after, before = cursors) {
-  generation += 1;
-  const current = generation;
-  const parameters = new URLSearchParams({ limit: PAGE });
-  if (from) parameters.set("after", from);
-  for (const [name, value] of Object.entries(filters)) if (value) parameters.set(name, value);
-  if (mustReadStale()) parameters.set("consistency", "stale");
-  rows.parentElement.setAttribute("aria-busy", "true");
-  try {
-    if (image) parameters.set("image", await image);
-    let page;
-    // One search request reads only a part of the ledger. If it finds nothing, continue with the
-    // next part.
-    do {
-      if (page) parameters.set("after", page.next);
-      page = await requestJson(`/api/v1/records?${parameters}`);
-      if (current !== generation) return;
-      page.records = page.records.filter(({ mark }) => folded(mark?.for ?? "").includes(namePart));
-    } while (!page.records.length && page.next);
-    message.hidden = true;
-    [after, cursors] = [from, before];
-    show(page);
-  } catch (error) {
-    if (current === generation) showError(message, "read the ledger", error);
-  } finally {
-    if (current === generation) rows.parentElement.removeAttribute("aria-busy");
+/** Returns the records that match the form, beginning after the id `after`, or with the newest. */
+async function readPage(after, signal) {
+  const { search, recipient, image, since } = form.elements;
+  const filters = {
+    // A short id may be pasted with its ellipsis.
+    q: search.value.trim().replace(/^…/, "") || recipient.value.trim(),
+    image: image.files.length && (await fileDigest(image.files[0])),
+    since: since.value,
+    consistency: mustReadStale() && "stale",
+    limit: PAGE,
+    after,
+  };
+  const parameters = new URLSearchParams(Object.entries(filters).filter(([, value]) => value));
+  // The page filters by a part of the name, because the parameter `for` needs the whole name.
+  const namePart = folded(recipient.value.trim());
+  // One request reads only a part of the ledger. If it finds nothing, continue with the next part.
+  for (;;) {
+    const page = await requestJson(`/api/v1/records?${parameters}`, { signal });
+    const records = page.records.filter(({ mark }) => folded(mark?.for ?? "").includes(namePart));
+    if (records.length || !page.next) return { ...page, records };
+    parameters.set("after", page.next);
   }
 }
 
-function show({ records, next: following, total, consistency }) {
-  next = following ?? null;
-  rows.replaceChildren(...records.map(row));
-  if (!records.length) rows.append(h("tr", {}, h("td", { colspan: 7, class: "quiet" }, emptyText(total))));
-  const stale = consistency === "stale" ? ", possibly stale (there is no quorum)" : "";
-  setText(byId("records-total"), `${plural(total, "record")} in the ledger${stale}`);
-  setText(byId("records-page"), `Page ${cursors.length + 1}`);
-  byId("records-back").disabled = cursors.length === 0;
-  byId("records-next").disabled = next === null;
+/**
+ * Shows a page of records.
+ *
+ * @param {string[]} cursors the id after which each page begins, from the second page up to the wanted one.
+ * @param {(signal: AbortSignal) => Promise} [wait] delays the request.
+ */
+function showPage(cursors, wait) {
+  return outcome.run("read the ledger", async ({ signal, progress, show }) => {
+    progress("Reading the ledger…");
+    await wait?.(signal);
+    const { records, next, total, consistency } = await readPage(cursors.at(-1), signal);
+    const stale = consistency === "stale" ? ", possibly stale (there is no quorum)" : "";
+    const pager = h(
+      "div",
+      { class: "actions" },
+      pagerButton("records-back", "Back", cursors.length ? cursors.slice(0, -1) : null),
+      h("span", { id: "records-page", class: "quiet n" }, `Page ${cursors.length + 1}`),
+      pagerButton("records-next", "Next", next ? [...cursors, next] : null),
+    );
+    const count = h("p", { id: "records-total", class: "quiet", role: "status" }, `${plural(total, "record")} in the ledger${stale}`);
+    show(h("div", { class: "card-head" }, count, cursors.length || next ? pager : null), records.length ? table(records) : h("p", {}, emptyText(total, cursors)));
+  });
 }
 
-function emptyText(total) {
-  if (!total) return "The ledger is empty: embed or mark something first.";
-  if (after) return "Nothing after this.";
-  const advice = image ? " For an edited copy, use Trace." : "";
-  return `Nothing in the ledger matches${filters.q && !namePart ? ` “${filters.q}”` : ""}.${advice}`;
+/** Returns a button that shows the page with these `cursors`, and then has the focus again. Null means no such page. */
+function pagerButton(id, label, cursors) {
+  // A disabled button could not take the focus.
+  const click = () => cursors && showPage(cursors).then(() => byId(id)?.focus());
+  return h("button", { type: "button", id, class: "small", "aria-disabled": String(!cursors), click }, label);
+}
+
+function table(records) {
+  const head = h("thead", {}, h("tr", {}, ...COLUMNS.map((name) => h("th", { scope: "col", class: name === "Image" && "n" }, name))));
+  return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Records" }, h("table", { id: "records-table", class: "cards" }, head, h("tbody", {}, ...records.map(row))));
+}
+
+function emptyText(total, cursors) {
+  if (!total) return "Embed or mark something first.";
+  if (cursors.length) return "Nothing after this.";
+  return `Nothing in the ledger matches.${form.elements.image.files.length ? " For an edited copy, use Trace." : ""}`;
 }
 
 const folded = (name) => name.normalize("NFKC").toLowerCase();
@@ -129,41 +131,16 @@ function recordButton(record, label = code(record.id)) {
 
 function openRecord(record) {
   const digests = [["Cover’s SHA-256", code(record.cover_sha256)], ["Image’s SHA-256", code(record.stego_sha256)]];
-  setDetails(byId("record-details"), recordDetails(record).concat(hasImage(record) ? digests : []));
+  byId("record-details").replaceChildren(facts(recordDetails(record).concat(hasImage(record) ? digests : [])));
   byId("record-dialog").showModal();
 }
 
-/** Shows the first page of the search results. */
-function search() {
-  clearTimeout(timer);
-  const [text, name, minutes] = ["search", "for", "since"].map((field) => byId(`records-${field}`).value.trim());
-  // A short id may be pasted with its ellipsis.
-  namePart = folded(name);
-  filters = { q: text.replace(/^…/, "") || name, since: minutes && `${minutes}m` };
-  load(null, []);
-}
-
-function chooseImage() {
-  const [file] = byId("records-image").files;
-  image = file ? sha256(file) : null;
-  search();
-}
-
 export function startRecords() {
-  byId("records-back").addEventListener("click", () => load(cursors.at(-1), cursors.slice(0, -1)));
-  byId("records-next").addEventListener("click", () => load(next, [...cursors, after]));
-  for (const id of ["records-search", "records-for"]) {
-    byId(id).addEventListener("input", () => {
-      clearTimeout(timer);
-      timer = setTimeout(search, DEBOUNCE_MS);
-    });
-  }
-  byId("records-image").addEventListener("change", chooseImage);
+  form.addEventListener("input", () => showPage([], typingPause));
+  onSubmit(form, () => showPage([]));
+  onShown("records", () => showPage([]));
   byId("records-image-clear").addEventListener("click", () => {
-    byId("records-image").value = "";
-    chooseImage();
+    form.elements.image.value = "";
+    showPage([]);
   });
-  byId("records-since").addEventListener("change", search);
-  byId("record-close").addEventListener("click", () => byId("record-dialog").close());
-  onShown("records", load);
 }

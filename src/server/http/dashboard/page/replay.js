@@ -1,18 +1,16 @@
 // Replays the last failover step by step. A node makes the timeline, its sentences and its diagram
 // (`GET /cluster/failover`). This module only veils the part of the diagram after the present step.
 
-import { requestJson, showError } from "./api.js";
+import { requestJson } from "./api.js";
 import { byId, setAttr, setText, svg } from "./dom.js";
 import { currentView } from "./router.js";
 import { nodes, on, state } from "./state.js";
-import { NONE } from "./format.js";
 
 // When to fetch the timeline after a change. A node that is healthy again may still be catching up.
 const FETCH_DELAYS_MS = [300, 2500];
 const KEYS = { ArrowLeft: -1, ArrowRight: 1 };
 
 const picture = byId("replay-picture");
-const message = byId("replay-message");
 const veil = svg("rect", { class: "veil", width: "100%", height: "100%" });
 
 /** The shown `{term, timeline}`, or null. */
@@ -25,7 +23,7 @@ let timers = [];
 let generation = 0;
 
 /** Rounds like the diagram. */
-const milliseconds = (ms) => (ms === null ? NONE : `${ms.toFixed(ms < 10 ? 1 : 0)} ms`);
+const milliseconds = (ms) => `${ms.toFixed(ms < 10 ? 1 : 0)} ms`;
 
 function showStep(wanted) {
   const { steps } = failover.timeline;
@@ -50,11 +48,7 @@ function show(next) {
   byId("replay").hidden = !failover;
   byId("no-replay").hidden = Boolean(failover);
   if (!failover) return;
-  const { term, timeline, diagram } = failover;
-  const leader = timeline.lanes.find(({ spans }) => spans.some((span) => span.state === "leader" && span.term === term))?.node ?? "another node";
-  setText(byId("replay-subject"), `From ${timeline.old_leader} to ${leader}, in term ${term}`);
-  for (const name of ["elected", "pause", "caught_up"]) setText(byId(`replay-${name}`), milliseconds(timeline[`${name}_ms`]));
-  const drawing = new DOMParser().parseFromString(diagram, "image/svg+xml").documentElement;
+  const drawing = new DOMParser().parseFromString(failover.diagram, "image/svg+xml").documentElement;
   picture.replaceChildren(drawing);
   drawing.append(veil);
   showStep(isSame ? position : 0);
@@ -65,25 +59,24 @@ async function load() {
   const current = generation;
   try {
     const response = await requestJson("/cluster/failover", { node: state.primary });
-    if (current !== generation) return;
-    message.hidden = true;
-    show(response.failover);
+    if (current === generation) show(response.failover);
   } catch (error) {
-    if (current === generation) showError(message, "read the last failover", error);
+    // If the node has failed meanwhile, the verdict says so, and the next status fetches again.
+    if (error.code === "unreachable") fetchedFor = "";
   }
 }
 
 /** Fetches the timeline only after a change that may extend it, because the node asks all members for it. */
 function onStatus() {
   const key = JSON.stringify([state.leader.id, state.leader.term, nodes().map((node) => node.healthy)]);
-  if (key === fetchedFor || currentView() !== "cluster") return;
+  if (key === fetchedFor || nodes().length === 1 || currentView() !== "cluster") return;
   fetchedFor = key;
   timers.forEach(clearTimeout);
   timers = FETCH_DELAYS_MS.map((delay_ms) => setTimeout(load, delay_ms));
 }
 
 function onKey(event) {
-  const isTaken = event.altKey || event.ctrlKey || event.metaKey || event.target.closest("dialog, select, .scroll");
+  const isTaken = event.altKey || event.ctrlKey || event.metaKey || event.target.closest("dialog, .scroll");
   if (!(event.key in KEYS) || isTaken || !failover || currentView() !== "cluster") return;
   event.preventDefault();
   showStep(position + KEYS[event.key]);

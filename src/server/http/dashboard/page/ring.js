@@ -1,12 +1,12 @@
-// The live diagram: the nodes with their buttons, and the messages between them. The style sheet places
+// The live diagram: the nodes with their menus, and the messages between them. The style sheet places
 // the nodes; links and messages are drawn on a canvas behind them. Each moving dot stands for messages
 // that a node has counted in its `traffic` events.
 
 import { byId, cssColor, h, reducedMotion, setClass, setText } from "./dom.js";
-import { faultButtons } from "./faults.js";
+import { faultMenu } from "./faults.js";
 import { onShown } from "./router.js";
-import { nodes, on, state } from "./state.js";
-import { faultState, rate } from "./format.js";
+import { healthOf, nodes, on, ownReport, roleOf } from "./state.js";
+import { list } from "./format.js";
 
 // The canvas has this many units in one `rem`, so the dots grow with the text.
 const UNITS_PER_REM = 16;
@@ -15,8 +15,6 @@ const LINK_GAP = 4;
 const CROSS_RADIUS = 7;
 // The middle of a long link may lie behind another node, so its cross stays near its start.
 const CROSS_DISTANCE_MAX = 64;
-// A node that is more entries behind than this says so.
-const LAG_SHOWN_MIN = 20;
 const FLIGHTS_MAX = 240;
 // How long a dot moves. Real messages take less than a millisecond, which nobody could see.
 const FLIGHT_MS = 520;
@@ -41,12 +39,10 @@ const context = canvas.getContext("2d");
 /** The centre of each node, and half its width and height, in the canvas's units. */
 const positions = new Map();
 const drawn = new Map();
-const hiddenKinds = new Set();
 /** The directions that an injected fault has cut, each as "FROM TO". */
 let cuts = new Set();
 let flights = [];
 let colors = {};
-let counts = {};
 const sentAt = new Map();
 const respondedAt = new Map();
 let running = false;
@@ -58,19 +54,8 @@ const isVisible = () => !document.hidden && canvas.offsetParent !== null;
 const isCut = (from, to) => cuts.has(`${from} ${to}`);
 
 function makeNode(name) {
-  const role = h("span", { class: "ring-role" });
-  const detail = h("p", { class: "ring-detail" });
-  const buttons = faultButtons(name);
-  const element = h("li", { "data-node": name }, h("div", { class: "ring-head" }, h("p", {}, h("strong", {}, name), " ", role), detail), buttons.element);
-  return { element, role, detail, buttons };
-}
-
-function roleOf(node) {
-  if (!node.responds && !node.isSelfReported) return "down";
-  if (node.mode === "solo") return "solo";
-  // The news of an election is faster than the status. But an isolated leader keeps its role.
-  if (state.leader.term > node.term && !node.faults.length && !node.isSelfReported) return state.leader.id === node.id ? "leader" : "follower";
-  return node.role.toLowerCase();
+  const menu = faultMenu(name);
+  return { element: h("li", { "data-node": name }, h("strong", { title: name }, name), menu.element), menu };
 }
 
 function cutDirections({ id, cut_links }) {
@@ -86,15 +71,12 @@ function show() {
     resize();
   }
   for (const node of all) {
-    const { element, role, detail, buttons } = drawn.get(node.id);
-    const name = roleOf(node);
-    const hasNoQuorum = name === "leader" && node.condition === "no quorum";
-    const problem = faultState(node) || (hasNoQuorum ? "no quorum" : node.lag > LAG_SHOWN_MIN && name !== "down" ? `${node.lag} behind` : "");
-    setClass(element, `ring-node ${name}${node.faults.length || hasNoQuorum ? " faulted" : ""}`);
-    setText(role, name);
-    setText(detail, [name === "down" ? "" : `term ${node.term}`, problem].filter(Boolean).join(", "));
-    buttons.update(node);
+    const { element, menu } = drawn.get(node.id);
+    setClass(element, `ring-node ${roleOf(node)?.toLowerCase() ?? ""}${healthOf(node) === "healthy" ? "" : " unhealthy"}`);
+    menu.update(node);
   }
+  const unheard = all.filter((node) => node.healthy && !ownReport(node.id)).map((node) => node.id);
+  setText(byId("unreached"), unheard.length ? `This page does not get the messages of ${list(unheard)}.` : "");
   cuts = new Set(all.flatMap(cutDirections));
   const cutLinks = [...cuts].map((cut) => cut.replace(" ", " to "));
   setText(byId("ring-cuts"), cuts.size ? `Cut links: ${cutLinks.join(", ")}` : "");
@@ -107,15 +89,14 @@ function onTraffic({ node, sent }) {
   const at = performance.now();
   for (const message of sent) {
     const { kind } = message;
-    counts[kind] = (counts[kind] ?? 0) + message.count;
     if (!positions.has(node) || !positions.has(message.to) || node === message.to) continue;
     const link = `${node} ${message.to}`;
     if (message.count) sentAt.set(link, at);
     if (message.responded || message.rejected) respondedAt.set(link, at);
     if (!KINDS[kind]) continue;
     // The legend explains only the kinds that have occurred.
-    legend.get(kind).item.hidden = false;
-    if (hiddenKinds.has(kind) || reducedMotion.matches || !isVisible()) continue;
+    legend.get(kind).hidden = false;
+    if (reducedMotion.matches || !isVisible()) continue;
     if (KINDS[kind].ballot) launchBallot(node, message, kind, at);
     else launch(node, message, kind, at);
   }
@@ -311,28 +292,11 @@ const legend = new Map();
 
 function startLegend() {
   for (const [kind, { name, color, square, hollow }] of Object.entries(KINDS)) {
-    const count = h("span", { class: "n" }, "");
     const swatch = h("i", { class: `swatch${square ? " square" : ""}${hollow ? " hollow" : ""}`, "aria-hidden": "true" });
     swatch.style.setProperty("--swatch", `var(${color})`);
-    const button = h("button", { type: "button", class: "legend", "aria-pressed": "true" }, swatch, h("span", {}, name), count);
-    button.addEventListener("click", () => {
-      if (!hiddenKinds.delete(kind)) hiddenKinds.add(kind);
-      button.setAttribute("aria-pressed", String(!hiddenKinds.has(kind)));
-    });
-    const item = h("li", { hidden: true }, button);
-    legend.set(kind, { item, count });
-    byId("ring-legend").append(item);
+    legend.set(kind, h("li", { hidden: true }, swatch, name));
   }
-}
-
-let countedAt = performance.now();
-
-function updateRates() {
-  const now = performance.now();
-  const s = (now - countedAt) / 1000;
-  countedAt = now;
-  for (const [kind, { count }] of legend) setText(count, counts[kind] ? `${rate(counts[kind] / s)}/s` : "");
-  counts = {};
+  byId("ring-legend").append(...legend.values());
 }
 
 export function startRing() {
@@ -340,9 +304,7 @@ export function startRing() {
   readColors();
   new ResizeObserver(resize).observe(canvas);
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", readColors);
-  setInterval(updateRates, 1000);
-  on("status", show);
-  on("leader", show);
+  for (const topic of ["status", "leader", "streams"]) on(topic, show);
   on("traffic", onTraffic);
   // Both views show this one diagram, so that one can inject a fault under load.
   for (const view of ["cluster", "load"]) onShown(view, () => byId(`${view}-ring`).append(byId("ring-card")));

@@ -6,6 +6,7 @@ import { byId, setAttr } from "./dom.js";
 const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
 const shownListeners = new Map(VIEWS.map((view) => [view, []]));
 
+/** Calls `listener` whenever `view` is shown, and by `refreshView`. */
 export const onShown = (view, listener) => shownListeners.get(view).push(listener);
 
 export const currentView = () => {
@@ -23,7 +24,12 @@ function show(focus) {
     scrollTo(0, 0);
     byId(`view-${current}`).querySelector("h1, h2").focus({ preventScroll: true });
   }
-  for (const listener of shownListeners.get(current)) listener();
+  refreshView();
+}
+
+/** Lets the present view fetch its data again. */
+export function refreshView() {
+  for (const listener of shownListeners.get(currentView())) listener();
 }
 
 export function startRouter() {

@@ -1,91 +1,81 @@
 // The page's view of the cluster, collected from all event streams. Views subscribe to changes
 // with `on`. This module uses neither the network nor the document.
 
-const EVENTS_MAX = 600;
 // A status from before a leader change may arrive up to this much later than the change itself.
 const STALE_STATUS_MS = 1500;
 
 // A node's own status is current for this long.
 const OWN_STATUS_MS = 2500;
-// A node that is told to stop or freeze sends no status later than this.
+// A node that is told to freeze sends no status later than this.
 const LAST_WORDS_MS = 500;
+
+const FAULT_STATES = { freeze: "frozen", isolate: "isolated", pause: "paused", deafen: "deaf" };
 
 const listeners = new Map();
 
-/**
- * Calls `listener` for each event of a topic: `status`, `change`, `traffic`, `leader`, `streams`,
- * `primary` or `silent`.
- */
+/** Calls `listener` for each event of a topic: `status`, `traffic`, `leader` or `streams`. */
 export function on(topic, listener) {
   if (!listeners.has(topic)) listeners.set(topic, []);
   listeners.get(topic).push(listener);
 }
 
 export function emit(topic, value) {
-  for (const listener of listeners.get(topic) ?? []) listener(value);
+  for (const listener of listeners.get(topic) ?? []) {
+    // A view that fails on one node's data must not end the stream of another node.
+    try {
+      listener(value);
+    } catch (error) {
+      reportError(error);
+    }
+  }
 }
 
 export const state = {
   /** The last cluster status from the primary node. */
   status: null,
+  /** When that status arrived, by the wall clock. */
+  statusTime_ms: 0,
   /** The last status that each node sent itself, by node name, and when it arrived. */
   own: new Map(),
-  leader: { id: null, term: 0, since_ms: null, received_at: -Infinity },
-  /** The changes that the nodes have reported, in the order of their arrival. */
-  events: [],
+  leader: { id: null, term: 0, received_at: -Infinity },
   /** This page's event streams (see `streams.js`), by node name. */
   streams: new Map(),
   /** The name of the node whose status is shown. */
   primary: null,
   /** The node that the page was loaded from. */
   home: null,
+  /** `{own_node}` if the home node serves this browser no private routes, and otherwise null. */
+  visitor: null,
+  /** True while the home node refuses its events for want of a valid token. */
+  lacksToken: false,
 };
 
-const seen = new Set();
-/** The last fault that each node has announced, by node name, and when that arrived. */
-const announcedFaults = new Map();
+/** When each node last announced that it freezes, by node name. */
+const frozenAt = new Map();
 
 export function applyStatus(status, isPrimary) {
   state.own.set(status.node, { status, at: performance.now() });
   if (!isPrimary) return;
   state.status = status;
-  const { leader } = state;
-  const isStale = status.term < leader.term && performance.now() - leader.received_at < STALE_STATUS_MS;
-  const isSame = status.leader_id === leader.id && status.term === leader.term;
-  const since_ms = status.leader_since_ms ?? null;
-  // Each node reports when it learnt of the leader. The earliest time is closest to the truth.
-  if (isSame && since_ms) leader.since_ms = Math.min(leader.since_ms ?? Infinity, since_ms);
-  else if (!isSame && !isStale) setLeader(status.leader_id, status.term, since_ms);
+  state.statusTime_ms = Date.now();
+  const isStale = status.term < state.leader.term && performance.now() - state.leader.received_at < STALE_STATUS_MS;
+  if (!isStale) Object.assign(state.leader, { id: status.leader_id, term: status.term });
   emit("status", status);
 }
 
-/** Stores a change, unless it is known: nodes send the last changes again after a reconnect. */
-export function applyChange(change) {
-  const key = JSON.stringify(change);
-  if (seen.has(key)) return;
-  seen.add(key);
-  if (seen.size > EVENTS_MAX * 4) for (const old of [...seen].slice(0, EVENTS_MAX)) seen.delete(old);
-  const isOld = Date.now() - change.time_ms > 10_000;
-  state.events.push(change);
-  if (change.kind === "fault" && !isOld) announcedFaults.set(change.node, { action: change.action, at: performance.now() });
-  if (state.events.length > EVENTS_MAX) state.events.splice(0, state.events.length - EVENTS_MAX);
-  if (change.kind === "leader_changed" && !isOld) applyLeader(change);
-  emit("change", change);
-}
-
-// Accept a new leader from any node, but "no leader" only from the primary: a partitioned node also
-// reports no leader.
-function applyLeader({ leader, term, reporter, time_ms }) {
+export function applyChange({ kind, action, node, leader, term, reporter }) {
+  if (kind === "fault" && action === "freeze") frozenAt.set(node, performance.now());
+  if (kind !== "leader_changed" || !state.status) return;
+  // Accept a new leader from any node, but "no leader" only from the primary: a partitioned node also
+  // reports no leader.
   const isNew = term > state.leader.term || (term === state.leader.term && leader !== state.leader.id);
   if (!isNew || (leader === null && reporter !== state.primary)) return;
-  state.leader.received_at = performance.now();
-  setLeader(leader, term, time_ms);
+  state.leader = { id: leader, term, received_at: performance.now() };
+  emit("leader");
 }
 
-function setLeader(id, term, since_ms) {
-  Object.assign(state.leader, { id, term, since_ms });
-  emit("leader", { id, term });
-}
+/** Returns the name of the leader, or null if there is none that can commit. */
+export const workingLeader = () => (state.status?.quorum || state.leader.term > state.status?.term ? state.leader.id : null);
 
 /** Returns what the node `name` says about itself, or undefined if this page cannot reach it. */
 export function ownReport(name) {
@@ -94,12 +84,8 @@ export function ownReport(name) {
   return isFresh ? own.status.nodes.find((node) => node.id === name) : undefined;
 }
 
-/** Returns the injected fault after which a node has fallen silent. Such a node cannot report it. */
-function silencingFault(name) {
-  const fault = announcedFaults.get(name);
-  const isSilencing = ["crash", "term", "freeze"].includes(fault?.action);
-  return isSilencing && state.own.get(name)?.at < fault.at + LAST_WORDS_MS ? fault.action : null;
-}
+/** Returns true if a node has fallen silent after it announced a freeze. A frozen node cannot report that. */
+const isFrozen = (name) => state.own.get(name)?.at < frozenAt.get(name) + LAST_WORDS_MS;
 
 /**
  * Returns all nodes as the primary sees them. But uses a node's own report if this page can reach
@@ -107,16 +93,38 @@ function silencingFault(name) {
  */
 export function nodes() {
   return (state.status?.nodes ?? []).map((node) => {
-    const fault = node.healthy ? null : silencingFault(node.id);
-    if (fault) return { ...node, faults: [fault], cut_links: {} };
+    if (!node.healthy && isFrozen(node.id)) return { ...node, faults: ["freeze"], cut_links: {} };
     const own = ownReport(node.id);
     // The faults of a node that nobody reaches may have ended.
     const { faults = [], cut_links = {} } = own ?? (node.responds ? node : {});
     const differs = own && node.id !== state.status.node && (!node.healthy || own.mode !== node.mode);
     if (!differs) return { ...node, faults, cut_links };
-    const { healthy, responds, voter, last_contact_ms, last_error } = node;
-    return { ...own, healthy, responds, voter, last_contact_ms, last_error, faults, cut_links, isSelfReported: true };
+    const { healthy, responds, voter, last_error } = node;
+    return { ...own, healthy, responds, voter, last_error, faults, cut_links, isSelfReported: true };
   });
+}
+
+/** Returns the role of one of `nodes()`, such as "Leader", or null if the node is down. */
+export function roleOf(node) {
+  if (!node.responds && !node.isSelfReported) return null;
+  // The news of an election is faster than the status. But an isolated leader keeps its role.
+  const isOutdated = state.leader.term > node.term && node.voter && node.mode === "normal" && !node.isSelfReported;
+  if (!isOutdated) return node.role;
+  return state.leader.id === node.id ? "Leader" : "Follower";
+}
+
+/** Returns "healthy", or what is wrong with one of `nodes()`: a word such as "down", or else its `condition`. */
+export function healthOf(node) {
+  const cutPeers = Object.keys(node.cut_links);
+  if (cutPeers.length && cutPeers.length < state.status.nodes.length - 1) return `cut off from ${cutPeers.join(", ")}`;
+  const fault = node.faults.find((action) => action in FAULT_STATES);
+  if (fault) return FAULT_STATES[fault];
+  if (!node.responds) return node.isSelfReported ? `out of reach of ${state.status.node}` : "down";
+  // The verdict says that the quorum is lost, and no single node is to blame for that.
+  if (node.condition === "no quorum") return "healthy";
+  if (node.condition && node.condition !== "healthy") return node.condition;
+  if (node.mode === "joining") return "joining";
+  return node.healthy ? "healthy" : "catching up";
 }
 
 export const nodeAddress = (node) => `${node.ip.includes(":") ? `[${node.ip}]` : node.ip}:${node.http_port}`;
@@ -130,6 +138,9 @@ const hostOf = (url) => new URL(url, location.href).hostname.replace(/^localhost
 
 /** Returns true if `url` is on the machine that served this page. */
 export const isOwnMachine = (url) => hostOf(url) === hostOf(location.href);
+
+/** Returns true if this page was loaded from its node's port, under whatever name. No proxy hides the members then. */
+export const isAtNodePort = () => homeStatus().nodes.some((node) => node.id === state.home && new URL(nodeUrl(node)).port === location.port);
 
 /** Returns true if this page was not loaded from a member's own port, as behind a proxy. */
 export function isProxied() {

@@ -17,11 +17,9 @@ const ID_AGE_MAX_MS = 7 * 24 * 3600 * 1000;
 export class StorageError extends Error {
   constructor(cause) {
     const isFull = cause?.name === "QuotaExceededError";
-    super(isFull ? "this browser has no space for more copies" : `this browser’s storage failed (${cause?.message ?? "a copy is missing"})`);
+    const fullText = "this browser has no space for more copies; free some disk space, leave the private window, or mark for a part of the list at a time";
+    super(isFull ? fullText : `this browser’s storage failed (${cause?.message ?? "a copy is missing"}); allow this site to store data, and press Mark again`);
     this.isFull = isFull;
-    this.advice = isFull
-      ? "Free some disk space, or leave the private window. Or mark for a part of the list, download those copies, and then mark for the rest."
-      : "Allow this site to store data, and press Mark again. That makes no second records.";
   }
 }
 

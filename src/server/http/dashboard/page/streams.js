@@ -10,7 +10,7 @@
 // A browser opens only six connections to a host, for all of its tabs. So a hidden tab closes its streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
-import { emit, homeStatus, isOwnMachine, isProxied, nodeUrl, state, applyChange, applyStatus } from "./state.js";
+import { emit, homeStatus, isAtNodePort, isOwnMachine, isProxied, nodeUrl, nodes, state, applyChange, applyStatus } from "./state.js";
 
 // A stream without data for this long is broken: nodes send their status five times a second, but a
 // frozen node keeps its connections open.
@@ -27,7 +27,6 @@ const RETRY_UNREACHED_MS = 10_000;
 const GONE_MS = 10_000;
 // A hidden tab keeps its streams for this long after a write, because a batch or a load needs them.
 const AFTER_WRITE_MS = 2000;
-const HISTORY = 300;
 // The base URL of the node that served this page. It is relative, because a proxy may add a path.
 const HOME = ".";
 
@@ -35,7 +34,7 @@ const HOME = ".";
 const Insight = {
   /** The node is isolated or quiet, or its Raft runtime is stuck. */
   NONE: 0,
-  /** An injected fault has left the node without a quorum, but the node is not isolated itself. */
+  /** The node is in solo mode, or a fault that was injected elsewhere has left it without a quorum. */
   MINORITY: 1,
   FULL: 2,
 };
@@ -56,6 +55,8 @@ class Stream {
     this.brokenAt = 0;
     this.attempt = 0;
     this.stopped = false;
+    /** The `visitor` event of the present connection, or null. It precedes the first status. */
+    this.visitor = null;
     /** Ends the current attempt. Null between two attempts. */
     this.abort = null;
     this.run();
@@ -80,9 +81,10 @@ class Stream {
       this.abort.abort();
       this.abort = null;
       if (isSuspended) continue;
+      if (this.home) state.lacksToken = status === 401;
       this.setBroken();
       if (this.stopped) return;
-      if (status === 401 && this.home) await waitForToken();
+      if (this.home && state.lacksToken) await waitForToken();
       const isLast = this.attempt >= BACKOFF_MS.length;
       const wait = isLast && !this.opened && !this.home ? RETRY_UNREACHED_MS : BACKOFF_MS[Math.min(this.attempt, BACKOFF_MS.length - 1)];
       this.attempt += 1;
@@ -97,8 +99,9 @@ class Stream {
   async follow() {
     this.abort = new AbortController();
     this.receivedAt = performance.now() + CONNECT_TIMEOUT_MS - IDLE_TIMEOUT_MS;
+    this.visitor = null;
     const token = tokenFor(this.base);
-    const response = await fetch(`${this.base}/cluster/events?history=${HISTORY}&traffic=1`, {
+    const response = await fetch(`${this.base}/cluster/events?traffic=1`, {
       headers: token ? { Authorization: `Bearer ${token}` } : {},
       signal: this.abort.signal,
       cache: "no-store",
@@ -122,25 +125,27 @@ class Stream {
       else if (status.node === this.node) status.nodes = homeStatus().nodes.map((member) => reportOn(member, status));
       else throw new Error(`another node has the address of ${this.node}`);
       const insight = insightOf(status);
-      if (this.state !== "open" || this.insight !== insight) {
-        this.insight = insight;
-        this.state = "open";
-        this.opened = true;
-        this.attempt = 0;
+      const hasChanged = this.state !== "open" || this.insight !== insight;
+      Object.assign(this, { insight, state: "open", opened: true, attempt: 0 });
+      applyStatus(status, state.primary === this.node);
+      if (hasChanged) {
         choosePrimary();
         emit("streams");
       }
-      applyStatus(status, state.primary === this.node);
       if (this.home) reconcile(status);
     } else if (event === "change") {
       const change = JSON.parse(data);
       if (this.home || change.reporter === this.node) applyChange(change);
     } else if (event === "traffic") {
       emit("traffic", { ...JSON.parse(data), node: this.node });
+    } else if (event === "visitor") {
+      this.visitor = JSON.parse(data);
     }
   }
 
   setHome(node) {
+    state.visitor = this.visitor;
+    state.lacksToken = false;
     if (this.node === node) return;
     // Behind a load balancer, the same URL may now lead to another node.
     if (state.streams.get(this.node) === this) state.streams.delete(this.node);
@@ -194,6 +199,7 @@ class Parser {
 }
 
 const all = new Set();
+const openStreams = () => [...all].filter((stream) => stream.state === "open");
 
 function drop(stream) {
   stream.stop();
@@ -225,7 +231,9 @@ function reportOn(member, status) {
   const { id, ip, http_port } = member;
   const report = status.nodes.find((node) => node.id === id) ?? member;
   // A malformed report must break only its own stream.
-  return { ...report, ip, http_port, faults: Array.from(report.faults ?? [], String), cut_links: { ...report.cut_links } };
+  const faults = Array.from(report.faults ?? [], String);
+  const log_tail = Array.from(report.log_tail ?? [], ({ index, term }) => ({ index: Number(index), term: Number(term) }));
+  return { ...report, ip, http_port, role: String(report.role), faults, log_tail, cut_links: { ...report.cut_links } };
 }
 
 /** Returns the `Insight` of the node that sent `status`. */
@@ -236,26 +244,20 @@ function insightOf(status) {
   const isIsolated = cut > 0 && cut === status.nodes.length - 1;
   if (isIsolated || sender(status)?.condition === "stuck runtime") return Insight.NONE;
   const hasCutLink = cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status));
-  return hasCutLink && !status.quorum ? Insight.MINORITY : Insight.FULL;
+  const isMinority = sender(status)?.mode === "solo" || (hasCutLink && !status.quorum);
+  return isMinority ? Insight.MINORITY : Insight.FULL;
 }
 
 function choosePrimary() {
-  const connected = [...all].filter((stream) => stream.state === "open");
+  const connected = openStreams();
   const insightMax = Math.max(...connected.map((stream) => stream.insight));
   const open = connected.filter((stream) => stream.insight === insightMax);
   const current = open.find((stream) => stream.node === state.primary);
   const best = open.find((stream) => stream.home) ?? current ?? open[0];
-  if (!best) {
-    emit("silent", true);
-    return;
-  }
-  emit("silent", false);
-  if (best.node === state.primary) return;
-  const from = state.primary;
+  if (!best || best.node === state.primary) return;
   state.primary = best.node;
-  emit("primary", { from, to: best.node });
   const own = state.own.get(best.node);
-  if (own && from) applyStatus(own.status, true);
+  if (own) applyStatus(own.status, true);
 }
 
 /** Returns the base URL of `node`. */
@@ -265,18 +267,36 @@ export function baseUrl(node) {
 
 /** Returns a node on the machine that served this page: `preferred` if it responds, or else one that does. */
 export function ownNode(preferred = state.primary) {
-  const live = [...all].filter((stream) => isOwnMachine(stream.base) && stream.state === "open" && stream.quietTicks < QUIET_TICKS);
+  const live = openStreams().filter((stream) => isOwnMachine(stream.base) && stream.quietTicks < QUIET_TICKS);
   return (live.find((stream) => stream.node === preferred) ?? live[0])?.node ?? state.home;
 }
 
+/** Returns the last status of `ownNode()`, or undefined before the first one. */
+export const ownStatus = () => state.own.get(ownNode())?.status;
+
 /** Returns true while the own node has no quorum. Consistent reads are then impossible, so views must accept stale data. */
-export const mustReadStale = () => state.own.get(ownNode())?.status.quorum === false;
+export const mustReadStale = () => ownStatus()?.quorum === false;
+
+/** Returns true if no node on the machine that served this page responds any more. Nothing private can be sent then. */
+export const isOwnNodeGone = () => state.home !== null && !openStreams().some((stream) => isOwnMachine(stream.base));
+
+/** Returns true if no node responds any more. */
+export const isSilent = () => state.home !== null && openStreams().length === 0;
+
+/** Returns the nodes on whose page the user can continue, first the one on the browser's machine. */
+export function alternatives() {
+  if (!isAtNodePort() || state.lacksToken) return [];
+  // If the page has no stream to a node, as with tokens, the last status must do.
+  const works = ({ id, healthy }) => (state.streams.has(id) ? reachable().includes(id) : healthy);
+  const others = nodes().filter((node) => node.id !== state.home && works(node));
+  const isLocal = (node) => node.id === state.visitor?.own_node;
+  return [...others.filter(isLocal), ...others.filter((node) => !isLocal(node))];
+}
 
 /** Returns the names of the nodes that this page reaches. The primary must reach those on other machines too. */
 export function reachable() {
   const responds = (name) => state.status?.nodes.some((node) => node.id === name && node.responds);
-  const open = [...all].filter((stream) => stream.state === "open");
-  return open.filter(({ base, node }) => isOwnMachine(base) || responds(node)).map((stream) => stream.node);
+  return openStreams().filter(({ base, node }) => isOwnMachine(base) || responds(node)).map((stream) => stream.node);
 }
 
 /** Returns true if requests to `node` should stop waiting: it is lost, and another node responds. */

@@ -1,11 +1,12 @@
 // The Trace view: shows a card for each image in a leak, with its own verdict. The changes to the
 // image and the scores of its copies are folded away. Start at `trace`.
 
-import { request, showBusy, showError, warningNotes } from "./api.js";
-import { byId, code, setDetails, h, setText, svg } from "./dom.js";
-import { dropZone } from "./drop.js";
+import { request, warningNotes } from "./api.js";
+import { byId, code, facts, h, note, svg } from "./dom.js";
+import { DropZone } from "./drop.js";
 import { saveBlob, showImage } from "./image.js";
 import { traceRequest, traceWithOriginals } from "./originals.js";
+import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./streams.js";
 import { list, number, plural, sentence } from "./format.js";
@@ -30,57 +31,29 @@ const LEAD_VERDICTS = {
   original: "This is the original, not a copy",
 };
 
-const message = byId("trace-message");
-const result = byId("trace-result");
-const retry = byId("trace-retry");
-const reportButton = byId("trace-report");
-const reportMessage = byId("trace-report-message");
+const form = byId("trace-form");
+const outcome = new Outcome(byId("trace-outcome"), { form });
+const upload = new DropZone(byId("trace-image"));
+const originals = new DropZone(byId("trace-original"));
 
-/** Cancels the requests for the current files. */
-let cancel = new AbortController();
 /** The `query` of the shown response, and the originals that were `sent` with it. */
 let shown = null;
 
-const upload = dropZone(byId("trace-image"), trace);
-const originals = dropZone(byId("trace-original"), trace);
-
-async function trace() {
-  cancel.abort();
-  cancel = new AbortController();
-  const { signal } = cancel;
-  const { file } = upload;
-  for (const element of [result, retry, message, reportMessage]) element.hidden = true;
-  byId("trace-empty").hidden = false;
-  byId("trace-original-clear").hidden = !originals.file;
-  if (!file) return;
-  const onProgress = (text) => signal.aborted || showBusy(message, text);
-  const query = { file, isStale: mustReadStale(), signal, onProgress };
-  try {
-    const { response, sent, notes } = await traceWithOriginals(query, originals.files);
-    if (signal.aborted) return;
-    shown = { query, sent };
-    show(response, notes);
-    message.hidden = true;
-  } catch (error) {
-    if (signal.aborted) return;
-    showError(message, "trace the image", error);
-    retry.hidden = false;
-  }
+async function trace({ signal, progress, show }) {
+  const query = { file: upload.file, isStale: mustReadStale(), signal, progress };
+  const { response, sent, notes } = await traceWithOriginals(query, originals.files);
+  signal.throwIfAborted();
+  shown = { query, sent };
+  show(...result(response, notes));
 }
 
 /** Saves the report. The node traces the same files again for it. */
-async function downloadReport() {
+async function saveReport({ signal, progress, show }) {
+  progress("Writing the report…");
   const { query, sent } = shown;
-  showBusy(reportMessage, "Writing the report…");
-  reportButton.disabled = true;
-  try {
-    const response = await request(...traceRequest("/api/v1/report", "text/html", query, sent));
-    saveBlob(await response.blob(), `${query.file.name.replace(/\.[^.]*$/, "")}.report.html`);
-    reportMessage.hidden = true;
-  } catch (error) {
-    showError(reportMessage, "write the report", error);
-  }
-  reportButton.disabled = false;
+  const response = await request(...traceRequest("/api/v1/report", "text/html", { ...query, signal: AbortSignal.any([signal, query.signal]) }, sent));
+  saveBlob(await response.blob(), `${query.file.name.replace(/\.[^.]*$/, "")}.report.html`);
+  show();
 }
 
 // ---- The whole result ----
@@ -88,7 +61,6 @@ async function downloadReport() {
 const nameOf = (copy) => copy.for ?? "an erased recipient";
 const percent = (share) => `${Math.round(share * 100)} %`;
 const namesIn = ({ records }) => [...new Set(records.filter(({ mark }) => mark).map(({ mark }) => nameOf(mark)))];
-const warning = (text) => h("p", { class: "message warn" }, text);
 
 const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id === parent.mark?.id) ?? false;
 
@@ -111,22 +83,22 @@ function overview(all, { ledger_empty }) {
   return { heading: `${plural(traced, "image")} traced${others}`, explanation: "A name proves where an image comes from, not who leaked it." };
 }
 
-function show(response, notes) {
+function result(response, notes) {
   const all = findings(response);
   const { heading, explanation } = overview(all, response);
-  setText(byId("trace-verdict"), heading);
-  setText(byId("trace-more"), explanation + (shown.query.isStale ? " There is no quorum now, so the newest records may be missing." : ""));
-  byId("trace-warnings").replaceChildren(...warningNotes(response.warnings), ...notes.map((note) => h("p", { class: "message" }, note)));
-  byId("trace-images").replaceChildren(...all.map((finding) => card(finding, response)));
+  const reporting = new Outcome(h("div"));
+  const click = () => reporting.run("write the report", saveReport);
   const { file_record } = response;
   const claim = file_record?.mark ? "Not proof: another record claims this exact file" : "This exact file";
-  byId("trace-records").replaceChildren(...(file_record ? [recordItem(file_record, `${claim}: ${describe(file_record, [])}`)] : []));
-  setDetails(byId("trace-details"), [["SHA-256 of the file", code(response.sha256, 16)]]);
-  byId("trace-empty").hidden = true;
-  result.hidden = false;
-  byId("trace-verdict").focus({ preventScroll: true });
-  // On a phone, the result is below the form.
-  result.scrollIntoView({ block: "nearest" });
+  return [
+    resultHead(heading, h("button", { type: "button", id: "trace-report", class: "primary", "data-needs": "own-node", click }, "Download the report")),
+    h("p", { class: "quiet" }, explanation + (shown.query.isStale ? " There is no quorum now, so the newest records may be missing." : "")),
+    reporting.element,
+    h("div", { id: "trace-warnings" }, ...warningNotes(response.warnings), ...notes.map((text) => note("", text))),
+    h("div", { id: "trace-images" }, ...all.map((finding) => card(finding, response))),
+    file_record ? h("ul", { id: "trace-records", class: "copies" }, recordItem(file_record, `${claim}: ${describe(file_record, [])}`)) : null,
+    facts([["SHA-256 of the file", code(response.sha256, 16)]]),
+  ];
 }
 
 // ---- The card of one image ----
@@ -172,13 +144,11 @@ function evidence({ images, records }, response) {
   const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
   const scores = images.flatMap((image) => image.scores).filter((score) => score.named);
   const chances = scores.map((score) => score.chance ?? response.chance).filter((chance) => chance !== undefined);
-  const facts = h("dl");
-  setDetails(facts, [
-    ["Chance of a coincidence", chances.length ? odds(Math.max(...chances)) : null],
-    ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],
-  ]);
   return [
-    facts,
+    facts([
+      ["Chance of a coincidence", chances.length ? odds(Math.max(...chances)) : null],
+      ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],
+    ]),
     h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
     ...(isExact ? [] : [...new Set(images.flatMap((image) => image.proves ?? []))].map((text) => h("p", { class: "proves" }, sentence(text)))),
     ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
@@ -202,7 +172,7 @@ function limits({ scores, detection, similarity }) {
   } else if (isBlind && shown.sent.length) {
     texts.push("It was not compared with its original, which was not among those given.");
   }
-  return texts.map(warning);
+  return texts.map((text) => note("warn", text));
 }
 
 /** Describes a record. If its parent is one of `named`, says that it was marked again. */
@@ -242,22 +212,19 @@ function locator(images, [width, height]) {
 // ---- The details of a card ----
 
 function details({ images, records }) {
-  const record = h("dl");
-  if (records.length === 1) setDetails(record, recordDetails(records[0]));
   const sections = images.flatMap((image) => [images.length > 1 ? h("h5", {}, image.title ?? "Image without a title") : null, ...imageDetails(image)]);
-  return h("details", {}, h("summary", {}, "Details"), ...sections, records.length === 1 ? record : null);
+  return h("details", {}, h("summary", {}, "Details"), ...sections, records.length === 1 ? facts(recordDetails(records[0])) : null);
 }
 
 function imageDetails(image) {
   const { view, detection, similarity, threshold, confirmation_threshold } = image;
-  const facts = h("dl");
-  setDetails(facts, [
+  const measures = facts([
     ["Changes", changes(view)],
     ["Similarity", `${percent(similarity)} of the visible part matches`],
     ["Detection", detection === "informed" ? "with the original" : "without the original"],
     ["Threshold", `fingerprint ${threshold.toFixed(1)}, or ${confirmation_threshold.toFixed(1)} if the pattern agrees`],
   ]);
-  return [view.corners ? partFigure(image, shown.query.file) : null, facts, scoreTable(image)];
+  return [view.corners ? partFigure(image, shown.query.file) : null, measures, scoreTable(image)];
 }
 
 function scoreTable({ scores, copies }) {
@@ -311,17 +278,11 @@ function partFigure({ width, height, view: { corners } }, file) {
 }
 
 export function startTrace() {
-  reportButton.addEventListener("click", downloadReport);
+  const start = () => outcome.run("trace the image", trace);
+  form.addEventListener("input", () => upload.file && start());
+  onSubmit(form, () => (upload.file ? start() : outcome.reject("Choose an image first.", form.elements.file)));
   // A leak is often a screenshot, so it may be pasted anywhere. A drop zone with the focus takes it itself.
   document.addEventListener("paste", ({ target, clipboardData }) => {
     if (!byId("view-trace").hidden && !target.closest?.(".drop")) upload.accept(clipboardData);
-  });
-  byId("trace-original-clear").addEventListener("click", () => {
-    originals.clear();
-    byId("trace-original").querySelector("input").focus();
-  });
-  byId("trace-form").addEventListener("submit", (submit) => {
-    submit.preventDefault();
-    trace();
   });
 }

@@ -1,0 +1,49 @@
+// Offers only what can work. The situation is a set of classes on the root element, by which the style
+// sheet hides parts of the page. Buttons whose request would fail are disabled.
+
+import { byId, setAttr, setText } from "./dom.js";
+import { currentView, refreshView } from "./router.js";
+import { isAtNodePort, nodes, on, state } from "./state.js";
+import { isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
+
+let wasGone = false;
+
+/** Links a visitor to the node on the browser's machine, if there is one that works. */
+function showOwnNodeLink() {
+  const own = nodes().find((node) => node.id === state.visitor.own_node && node.responds);
+  const hasLink = own !== undefined && isAtNodePort();
+  document.documentElement.classList.toggle("has-own-node", hasLink);
+  if (!hasLink) return;
+  for (const link of document.querySelectorAll("a.own-node")) {
+    setText(link, `Open the page of ${own.id}`);
+    setAttr(link, "href", `${location.protocol}//127.0.0.1:${own.http_port}/#/${currentView()}`);
+  }
+}
+
+function show() {
+  if (!state.status) return;
+  const own = ownStatus();
+  // A lost quorum usually returns within milliseconds, and requests wait for it. Solo mode lasts.
+  const isRecording = own.cluster_uuid !== null && !own.nodes.some((node) => node.id === own.node && node.mode === "solo");
+  const situation = {
+    "is-single": state.status.nodes.length === 1,
+    "is-temporary": state.status.temporary,
+    "is-visitor": state.visitor !== null,
+    "is-silent": isSilent(),
+    "is-not-recording": !isRecording,
+  };
+  for (const [name, applies] of Object.entries(situation)) document.documentElement.classList.toggle(name, applies);
+  if (state.visitor) showOwnNodeLink();
+  const isGone = isOwnNodeGone();
+  const has = { "any-node": !isSilent(), "own-node": !isGone, quorum: !isGone && isRecording };
+  for (const button of document.querySelectorAll("button[data-needs]")) button.disabled = !has[button.dataset.needs];
+  if (wasGone && !isGone) refreshView();
+  wasGone = isGone;
+  setText(byId("cluster-name"), state.status.cluster_name);
+}
+
+export function startAvailability() {
+  on("status", show);
+  on("streams", show);
+  addEventListener("hashchange", show);
+}

@@ -1,0 +1,127 @@
+// The dashboard on three simulated laptops, with the guide's addresses. `run.sh` starts this file in a
+// network namespace of its own. That namespace is laptop 2, on which the browser runs.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { after, before, beforeEach, test } from "node:test";
+import { until } from "./cluster.mjs";
+import { assertAccessible, close, download, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
+
+const ADDRESSES = { n1: "172.20.10.2", n2: "172.20.10.3", n3: "172.20.10.4" };
+const PEERS = Object.entries(ADDRESSES).map(([id, ip]) => `${id}=${ip}`).join(",");
+const url = (id) => `http://${ADDRESSES[id]}:8081`;
+
+const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-laptops-"));
+const processes = new Map();
+
+const ip = (line) => execFileSync("ip", line.split(" "));
+const environment = (id) => ({ PATH: process.env.PATH, HOME: path.join(dir, id) });
+/** Runs a command on laptop 2. */
+const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, args, { env: environment("n2"), stdio: "pipe" });
+const isRunning = (child) => child?.exitCode === null && child.signalCode === null;
+
+function serve(id) {
+  const line = [process.env.STEGCLUSTER, "serve", "--id", id, "--peers", PEERS];
+  const [program, ...args] = id === "n2" ? line : ["ip", "netns", "exec", id, ...line];
+  processes.set(id, spawn(program, args, { env: environment(id), stdio: "ignore" }));
+}
+
+before(() => {
+  for (const line of ["link set lo up", "link add hotspot up type bridge", `address add ${ADDRESSES.n2}/28 dev hotspot`]) ip(line);
+  for (const id of ["n1", "n3"]) {
+    ip(`netns add ${id}`);
+    ip(`link add to-${id} up master hotspot type veth peer name eth0 netns ${id}`);
+    for (const line of ["link set lo up", "link set eth0 up", `address add ${ADDRESSES[id]}/28 dev eth0`]) ip(`-n ${id} ${line}`);
+  }
+});
+
+// Each test begins with three healthy nodes, of which n1 leads.
+beforeEach(async () => {
+  for (const id of Object.keys(ADDRESSES)) if (!isRunning(processes.get(id))) serve(id);
+  await until("n1 to lead a healthy cluster", () => {
+    const { leader_id } = JSON.parse(stegcluster("status", "--json"));
+    if (leader_id !== "n1") stegcluster("transfer-leader", "--to", "n1");
+    return leader_id === "n1";
+  });
+});
+
+after(async () => {
+  await close();
+  for (const child of processes.values()) {
+    if (!isRunning(child)) continue;
+    child.kill("SIGKILL");
+    await once(child, "exit");
+  }
+  await rm(dir, { recursive: true, force: true });
+});
+
+test("the guide's demonstration: embed on n1, kill it, continue, extract, and watch the replay", async () => {
+  await withPage(`${url("n1")}/#/embed`, {}, async (page) => {
+    await healthyLeader(page);
+    await page.fill("#embed-text", "meet at noon");
+    await page.click("#embed-form button[type=submit]");
+    await page.waitForSelector("#shown-difference");
+
+    stegcluster("kill-leader");
+    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. The next loss costs the quorum\.Continue on n2Continue on n3$/);
+    assert.equal((await page.innerText("body")).match(/does not respond/g).length, 1);
+    assert.ok(await page.isDisabled("#embed-form button[type=submit]"));
+    await assertAccessible(page, "a page whose node is gone");
+    const image = await download(page, "#embed-download");
+
+    // No other view needs the dead node to be shown, or complains about it.
+    for (const view of ["records", "load", "cluster", "extract"]) {
+      await show(page, view);
+      assert.equal(await page.locator(".message.bad:visible, #records-outcome *").count(), 0, view);
+    }
+    await page.getByRole("link", { name: "Continue on n2" }).click();
+    await page.waitForURL(`${url("n2")}/#/extract`);
+    await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
+    await page.click("#extract-form button[type=submit]");
+    await textIs(page, "#extracted-text", /^meet at noon$/);
+
+    await show(page, "cluster");
+    await textIs(page, "#banner", /^n[23] leads\. n1 is down\./);
+    await textIs(page, "#replay-picture", /Elected after/);
+    await page.click("#replay-next");
+    await textIs(page, "#replay-sentence", /^n1 crashes/);
+  });
+});
+
+test("a node that the page crashes comes back, even the page's own", async () => {
+  const token = await readFile(path.join(dir, "n2/.local/share/stegcluster/node/admin.token"), "utf8");
+  await withPage(`http://127.0.0.1:8081/#token=${token.trim()}`, {}, async (page) => {
+    await healthyLeader(page);
+    await press(page, "Crash n1");
+    await textIs(page, "#banner", /n1 is down/);
+    assert.equal(await page.getByRole("button", { name: "Restore n1" }).count(), 0);
+    await healthyLeader(page);
+
+    await press(page, "Crash n2");
+    await textIs(page, "#banner", /n2, which served this page, does not respond.*Continue on n1Continue on n3$/);
+    await healthyLeader(page);
+    await page.getByRole("button", { name: "Crash n2" }).waitFor();
+    assert.equal(await page.locator("#banner a, .message.bad:visible").count(), 0);
+  });
+});
+
+test("a visitor gets no form that would fail, but a link to the own node", async () => {
+  await withPage(url("n1"), {}, async (page) => {
+    await healthyLeader(page);
+    assert.equal(await page.locator(".faults:visible").count(), 0);
+    for (const view of ["records", "trace", "mark"]) {
+      await show(page, view);
+      assert.equal(await page.locator("form:visible, .message.bad:visible").count(), 0, view);
+      assert.equal(await page.getByRole("link", { name: "Open the page of n2" }).getAttribute("href"), `http://127.0.0.1:8081/#/${view}`);
+    }
+    await assertAccessible(page, "a visitor's page");
+    await page.getByRole("link", { name: "Open the page of n2" }).click();
+    await page.waitForURL("http://127.0.0.1:8081/#/mark");
+    await page.fill("#mark-names", "anna");
+    await textIs(page, "#mark-list", /^1 recipient/);
+  });
+});

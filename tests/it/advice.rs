@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, Command};
+use proc_macro2::{TokenStream, TokenTree};
 use stegcluster::reference::public_command;
 
 use crate::docs::{files, name};
-use crate::lexer::{TokenKind, tokens, without_tests};
 
 /// The words after "stegcluster" where it is a noun, or part of a key's label.
 const PROSE: &[&str] = &[
@@ -37,17 +37,30 @@ fn texts(path: &str, source: &str) -> Vec<String> {
             |line: &str| line.replace("(--", "").replace("\"--", "").replace("`--", "");
         return source.lines().filter(|it| !is_comment(it)).map(without_css_variables).collect();
     }
-    let mut texts = Vec::new();
-    for token in without_tests(&tokens(source)) {
-        // A single word is an argument of a child process, and may be a hidden flag.
-        if let TokenKind::Str(text) = token.kind
-            && text.contains(' ')
-        {
-            let joined: String = text.split("\\\n").map(str::trim_start).collect();
-            texts.push(joined.replace("\\n", "\n"));
+    let product = source.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+    let literals = string_literals(product.parse().unwrap()).into_iter();
+    // A single word is an argument of a child process, and may be a hidden flag.
+    let messages = literals.filter(|text| text.contains(' '));
+    let join = |text: String| text.split("\\\n").map(str::trim_start).collect::<String>();
+    messages.map(|text| join(text).replace("\\n", "\n")).collect()
+}
+
+/// Returns what stands between the quotes of each string literal, except in doc comments.
+fn string_literals(tokens: TokenStream) -> Vec<String> {
+    let mut literals = Vec::new();
+    for token in tokens {
+        match token {
+            TokenTree::Group(group) if group.to_string().starts_with("[doc =") => {}
+            TokenTree::Group(group) => literals.extend(string_literals(group.stream())),
+            TokenTree::Literal(literal) => {
+                let text = literal.to_string();
+                let quoted = text.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
+                literals.extend(quoted.map(|(quoted, _)| quoted.to_owned()));
+            }
+            TokenTree::Ident(_) | TokenTree::Punct(_) => {}
         }
     }
-    texts
+    literals
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {

@@ -14,7 +14,6 @@ mod drill_fakes;
 mod embed;
 mod generated;
 mod interface;
-mod lexer;
 mod pages;
 mod passphrases;
 mod reader;
@@ -22,5 +21,4 @@ mod robust;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod scripts;
-mod tidy;
 mod workspace;

@@ -17,10 +17,11 @@ use stegcluster_ops::health::address;
 use stegcluster_ops::measurement::TIMES;
 
 use crate::exit;
-use crate::shared::files::EscapedPath as _;
-use crate::shared::report::{self, ReportArgs};
-use crate::shared::servers::{Target, TargetArgs, in_test_run};
-use crate::shared::{interrupt, output, term};
+use crate::files::EscapedPath as _;
+use crate::flags::servers::{Target, TargetArgs, in_test_run};
+use crate::interrupt;
+use crate::output::{self, term};
+use crate::run_report::{self, ReportArgs};
 
 /// The smallest cluster that survives the loss of a node.
 const NODES_MIN: usize = 3;
@@ -145,7 +146,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     }
     output::emit_json(args.json, report)?;
-    if let Err(error) = report_file.write(|| report::drill::html(report)) {
+    if let Err(error) = report_file.write(|| run_report::drill::html(report)) {
         code = output::fail(exit::FAILED, &format!("{error:#}"));
     }
     Ok(code)
@@ -315,7 +316,7 @@ fn render(report: &DrillReport, verbose: bool) -> String {
         text +=
             &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
     }
-    let elections = report::drill::election_criterion(&report.iterations);
+    let elections = run_report::drill::election_criterion(&report.iterations);
     if elections.is_met.is_some() {
         let round_trip = format_ms(summary.round_trip_ms);
         text += &format!("{}; a round trip takes {round_trip}\n", elections.measured);

@@ -18,8 +18,9 @@ use stegcluster_ops::measurement::Measurement;
 use stegcluster_platform::executable::shell_word;
 
 use crate::exit;
-use crate::shared::servers::{ServersArgs, Target, connect, in_test_run};
-use crate::shared::{duration, interrupt, output};
+use crate::flags::duration;
+use crate::flags::servers::{ServersArgs, Target, connect, in_test_run};
+use crate::{interrupt, output};
 
 const PROGRAM: &str = "stegcluster";
 /// With `--allow-outage`: how long to wait for a supervisor to restore the quorum.

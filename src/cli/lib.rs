@@ -1,7 +1,6 @@
 //! The command-line interface. Start at [`run`]. `serve`, `status`, `kill_leader`, `bench` and
-//! `failover_drill` are the five main commands. `admin`, `image` and `ledger` have the others, and `shared`
-//! serves all of them. Only this crate uses `anyhow`, and
-//! only [`exit`] defines exit codes.
+//! `failover_drill` are the five main commands. `admin`, `image` and `ledger` have the others.
+//! Only this crate uses `anyhow`, and only [`exit`] defines exit codes.
 //!
 //! This library exists for the binary and its tests. It is not a published API.
 
@@ -11,12 +10,17 @@ mod admin;
 mod bench;
 pub mod exit;
 mod failover_drill;
+mod files;
+mod flags;
 mod image;
+mod interrupt;
 mod kill_leader;
 mod ledger;
+mod output;
+mod process;
 pub mod reference;
+mod run_report;
 mod serve;
-mod shared;
 mod status;
 
 use std::process::ExitCode;
@@ -30,10 +34,11 @@ use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
 use self::admin::{healthcheck, members, recover, start_over, transfer_leader};
+use self::flags::help;
+use self::flags::servers::ServersArgs;
 use self::image::{capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
-use self::shared::servers::ServersArgs;
-use self::shared::{destination, help, interrupt, output, process};
+use self::output::destination;
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///

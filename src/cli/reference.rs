@@ -13,7 +13,7 @@ use clap_mangen::Man;
 use stegcluster_config::settings;
 
 use super::{Cli, exit};
-use crate::shared::destination::Destination;
+use crate::output::destination::Destination;
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";

@@ -8,8 +8,8 @@ use stegcluster_config::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
 
 use crate::exit;
-use crate::shared::output;
-use crate::shared::servers::AuthArgs;
+use crate::flags::servers::AuthArgs;
+use crate::output;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -23,8 +23,10 @@ use stegcluster_platform::executable::shell_word;
 
 use super::install_line::{self, Program};
 use crate::exit;
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
-use crate::shared::{duration, interrupt, output, term};
+use crate::flags::duration;
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::interrupt;
+use crate::output::{self, term};
 
 /// Invite, add or remove members of the cluster
 ///

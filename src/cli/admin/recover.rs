@@ -17,9 +17,10 @@ use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_co
 
 use super::start_over;
 use crate::exit;
-use crate::shared::files::EscapedPath as _;
-use crate::shared::servers::{AuthArgs, ServersArgs};
-use crate::shared::{output, process, term};
+use crate::files::EscapedPath as _;
+use crate::flags::servers::{AuthArgs, ServersArgs};
+use crate::output::{self, term};
+use crate::process;
 
 /// Make a new cluster from one node, if the quorum is lost
 ///

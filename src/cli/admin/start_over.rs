@@ -11,9 +11,9 @@ use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{SUDO_ADVICE, member_dirs, resolve};
 
-use crate::shared::files::EscapedPath as _;
-use crate::shared::{output, process};
+use crate::files::EscapedPath as _;
 use crate::{exit, serve};
+use crate::{output, process};
 
 /// Set a node's data aside, to begin or join another cluster
 ///

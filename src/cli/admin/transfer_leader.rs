@@ -9,8 +9,8 @@ use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 
 use crate::exit;
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::output;
 
 /// Transfer leadership to another node without failing requests
 ///

@@ -19,10 +19,11 @@ use stegcluster_ops::load::{
 use stegcluster_types::Method;
 
 use crate::exit;
+use crate::flags::duration;
+use crate::flags::servers::{OUTAGE_TIMEOUT, Target, TargetArgs, in_test_run};
 use crate::image::passphrase;
-use crate::shared::report::{self, ReportArgs};
-use crate::shared::servers::{OUTAGE_TIMEOUT, Target, TargetArgs, in_test_run};
-use crate::shared::{duration, files, interrupt, output, process};
+use crate::run_report::{self, ReportArgs};
+use crate::{files, interrupt, output, process};
 
 /// Default number of clients for a closed loop.
 const CLIENTS_CLOSED: u32 = 20;
@@ -128,7 +129,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
-    report_file.write(|| report::bench::html(&report, &totals.slices()))?;
+    report_file.write(|| run_report::bench::html(&report, &totals.slices()))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }

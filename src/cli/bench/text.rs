@@ -7,7 +7,7 @@ use stegcluster_ops::load::histogram::Percentiles;
 use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_ops::load::report::NodeReport;
 
-use crate::shared::output::table;
+use crate::output::table;
 
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.

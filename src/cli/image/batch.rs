@@ -14,8 +14,8 @@ use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
 
 use super::failure;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, check_stdin, is_image, list};
-use crate::shared::{interrupt, output};
+use crate::files::{EscapedPath as _, check_stdin, is_image, list};
+use crate::{interrupt, output};
 
 /// A node gets as many images at once as this machine has cores, within these bounds. With two, it works on
 /// one while it receives the next. Too many would time out in the queue of a node with little memory.

@@ -9,8 +9,8 @@ use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity
 
 use super::failure;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, read_image};
-use crate::shared::output;
+use crate::files::{EscapedPath as _, read_image};
+use crate::output;
 
 /// Show how much a cover image can hide
 ///

@@ -17,9 +17,9 @@ use zeroize::Zeroizing;
 use super::failure;
 use super::passphrase::PassphraseArgs;
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, is_stdio};
-use crate::shared::{output, process};
+use crate::files::{self, EscapedPath as _, is_stdio};
+use crate::output::destination::Destination;
+use crate::{output, process};
 
 /// The size of the random seed, from which the salt and the nonce derive.
 const SEED_BYTES: usize = 32;

@@ -13,9 +13,9 @@ use stegcluster_types::Warning;
 use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, base_name, read_image};
-use crate::shared::{output, process};
+use crate::files::{self, EscapedPath as _, base_name, read_image};
+use crate::output::destination::Destination;
+use crate::{output, process};
 
 /// Extract the embedded file from a stego image
 ///

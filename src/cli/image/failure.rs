@@ -9,8 +9,8 @@ use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_stego::StegoError;
 
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, ReadError, TooLarge};
-use crate::shared::{interrupt, output};
+use crate::files::{EscapedPath as _, ReadError, TooLarge};
+use crate::{interrupt, output};
 
 /// Calls `work` for each of `files`, also after an error. Reports the errors, and returns their exit code.
 pub fn for_each(

@@ -18,8 +18,8 @@ use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_types::Digest;
 
-use crate::shared::destination::Destination;
-use crate::shared::files::{EscapedPath as _, ReadError, parent_dir};
+use crate::files::{EscapedPath as _, ReadError, parent_dir};
+use crate::output::destination::Destination;
 
 /// The list's path in the state directory.
 const LIST_FILE: &str = "originals/list";

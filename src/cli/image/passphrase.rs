@@ -15,8 +15,8 @@ use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
 
-use crate::shared::files::{EscapedPath as _, is_stdin, open};
-use crate::shared::{interrupt, output};
+use crate::files::{EscapedPath as _, is_stdin, open};
+use crate::{interrupt, output};
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
 const KEY_BUFFER_BYTES: usize = 64 * 1024;

@@ -6,8 +6,8 @@ use serde_json::json;
 use stegcluster_server::{READER_NAME, reader_page};
 
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::output;
+use crate::output;
+use crate::output::destination::Destination;
 
 /// Write the web page with which a receiver extracts a file
 ///

@@ -8,10 +8,10 @@ use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 
 use crate::exit;
+use crate::files::EscapedPath as _;
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
 use crate::image::original_list::{ForgottenPaths, OriginalList};
-use crate::shared::files::EscapedPath as _;
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///

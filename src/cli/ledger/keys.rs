@@ -6,8 +6,8 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::keys::{KeyInfo, KeysResponse};
 
 use crate::exit;
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::output;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// What is left to do after a rotation.

@@ -18,8 +18,8 @@ use stegcluster_types::Digest;
 
 use super::forget;
 use crate::exit;
-use crate::shared::servers::ServersArgs;
-use crate::shared::{files, output};
+use crate::flags::servers::ServersArgs;
+use crate::{files, output};
 
 /// List or show the ledger's records, or erase a name
 #[derive(Debug, clap::Args)]

@@ -14,8 +14,8 @@ use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 
 use crate::exit;
-use crate::shared::files::EscapedPath as _;
-use crate::shared::{interrupt, output, process};
+use crate::files::EscapedPath as _;
+use crate::{interrupt, output, process};
 
 /// How long the nodes may take to open their data, and to elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,7 +15,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use crate::exit;
-use crate::shared::{output, process};
+use crate::{output, process};
 
 /// Run a node
 ///

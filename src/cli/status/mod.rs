@@ -12,9 +12,11 @@ use stegcluster_platform::rt::sleep_blocking;
 
 use self::table::render;
 use crate::exit;
-use crate::shared::servers::ServersArgs;
-use crate::shared::term::Style;
-use crate::shared::{duration, interrupt, output, term};
+use crate::flags::duration;
+use crate::flags::servers::ServersArgs;
+use crate::interrupt;
+use crate::output::term::Style;
+use crate::output::{self, term};
 
 /// Text is wrapped to at most this many columns.
 const WIDTH: usize = 80;

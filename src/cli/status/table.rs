@@ -7,7 +7,7 @@ use stegcluster_api::ident::counted;
 use stegcluster_ops::diagnosis::{Absence, Observations};
 use stegcluster_ops::health::{Health, address};
 
-use crate::shared::term::{Style, wrapped};
+use crate::output::term::{Style, wrapped};
 
 /// A line of text and its style.
 pub(super) type StyledLine = (String, Style);

@@ -6,9 +6,9 @@
 //! sends them, `rpc` receives them). `progress` defines the health of the cluster.
 
 mod batches;
-mod campaign;
 mod denials;
 mod divergence;
+mod election;
 mod founding;
 mod heartbeat;
 mod leader_transfer;
@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-pub use campaign::run_campaigns;
+pub use election::run_campaigns;
 use futures_util::StreamExt;
 pub use leader_transfer::TransferError;
 pub use members::ConfigChange;

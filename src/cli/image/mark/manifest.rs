@@ -11,8 +11,8 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
 
-use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _};
+use crate::files::{self, EscapedPath as _};
+use crate::output::destination::Destination;
 
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const RECIPIENT_COLUMN: usize = 0;

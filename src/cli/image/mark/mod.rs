@@ -35,10 +35,10 @@ use self::plan::{CopyPath, Delivery, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, is_stdio, read};
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::files::{self, EscapedPath as _, is_stdio, read};
+use crate::flags::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::output;
+use crate::output::destination::Destination;
 
 const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an earlier run keep the old \
     metadata; --force makes all copies again";

@@ -10,9 +10,9 @@ use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_watermark::CopyOptions;
 
+use crate::files::{self, EscapedPath as _, is_stdio};
 use crate::image::batch::{BatchImage, Job};
-use crate::shared::files::{self, EscapedPath as _, is_stdio};
-use crate::shared::output;
+use crate::output;
 
 /// Where the copies go.
 #[derive(Clone, Copy, PartialEq, Eq)]

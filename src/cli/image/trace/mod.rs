@@ -28,10 +28,10 @@ use self::remembered::Remembered;
 use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::OriginalList;
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _};
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::files::{self, EscapedPath as _};
+use crate::flags::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::output;
+use crate::output::destination::Destination;
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///

@@ -23,9 +23,9 @@ use stegcluster_ops::client::Client;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{CoarseFeatures, Ranking, SuspectImage};
 
+use crate::files::{self, EscapedPath as _, TooLarge};
 use crate::image::batch::{for_each_in_order, images_at_once};
-use crate::shared::files::{self, EscapedPath as _, TooLarge};
-use crate::shared::output;
+use crate::output;
 
 const LOOKING_UP: &str = "looking up the originals";
 /// The codes of the warnings that only the likely originals were searched, and that some of those were not.

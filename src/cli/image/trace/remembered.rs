@@ -22,7 +22,7 @@ use super::originals::{
     trace_in_batches,
 };
 use crate::image::original_list::ListedOriginal;
-use crate::shared::{interrupt, output};
+use crate::{interrupt, output};
 
 /// How many files are ranked before each request, the newest first. The short first round finds a recent
 /// original soon. The sum bounds the memory, at about 180 kB for each file.

@@ -19,10 +19,10 @@ use stegcluster_platform::auth::{ClusterSecret, SecretText};
 
 use super::verify;
 use crate::exit;
-use crate::shared::destination::Destination;
-use crate::shared::files::EscapedPath as _;
-use crate::shared::output;
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::files::EscapedPath as _;
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::output;
+use crate::output::destination::Destination;
 
 /// Back up the ledger and the watermark keys to a file
 ///

@@ -16,9 +16,9 @@ use stegcluster_ops::client::Client;
 
 use super::verify;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, is_stdio, pipe_buffer};
-use crate::shared::servers::{ServersArgs, connect, require_quorum};
-use crate::shared::{interrupt, output};
+use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
+use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::{interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
 ///

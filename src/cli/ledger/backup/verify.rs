@@ -15,9 +15,9 @@ use stegcluster_types::Digest;
 
 use super::saved_head::SavedHead;
 use crate::exit;
+use crate::files::EscapedPath as _;
 use crate::image::failure;
-use crate::shared::files::EscapedPath as _;
-use crate::shared::{files, output};
+use crate::{files, output};
 
 /// Verify that a backup is unchanged and can be restored
 ///

@@ -20,9 +20,9 @@ use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
 use zeroize::Zeroizing;
 
-use crate::shared::files::{EscapedPath as _, first_line};
-use crate::shared::help::CONNECTION;
-use crate::shared::{interrupt, output};
+use crate::files::{EscapedPath as _, first_line};
+use crate::flags::help::CONNECTION;
+use crate::{interrupt, output};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.

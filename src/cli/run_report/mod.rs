@@ -16,9 +16,9 @@ use stegcluster_report::diagram;
 use stegcluster_report::frame::{self, facts};
 
 use self::chart::Chart;
-use crate::shared::destination::Destination;
-use crate::shared::files::{EscapedPath as _, parent_dir};
-use crate::shared::output;
+use crate::files::{EscapedPath as _, parent_dir};
+use crate::output;
+use crate::output::destination::Destination;
 
 /// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
 /// elected within this time.

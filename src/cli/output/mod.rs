@@ -1,5 +1,8 @@
 //! Prints results and errors of all commands: tables, JSON and one-line messages.
 
+pub mod destination;
+pub mod term;
+
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
@@ -19,11 +22,11 @@ use stegcluster_platform::clock;
 use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
+use self::destination::Content;
+use self::term::Style;
 use crate::exit;
-use crate::shared::destination::{self, Content};
-use crate::shared::files::{self, EscapedPath as _};
-use crate::shared::interrupt;
-use crate::shared::term::{self, Style};
+use crate::files::{self, EscapedPath as _};
+use crate::interrupt;
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FileType, fstat};
 use tempfile::NamedTempFile;
 
-use crate::shared::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
+use crate::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
 
 /// The permissions that a shell's redirection gives a new file. The umask applies to them.
 const SHARED_MODE: u32 = 0o666;

@@ -1,0 +1,5 @@
+//! The flags that several commands have, and the layout of the help.
+
+pub mod duration;
+pub mod help;
+pub mod servers;

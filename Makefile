@@ -307,11 +307,11 @@ attacks: $(STEGCLUSTER) ## Attack 3 nodes in ten ways at once, while a client ma
 	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/cluster/attacks.txt
 	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/cluster/attacks.py $(STEGCLUSTER) $(ATTACKS)
 
-## Benchmarks (docs/BENCHMARKS.md has more)
+## Benchmarks (docs/benchmarks.md has more)
 
-bench: $(STEGCLUSTER) setup ## Measure codec and cluster, and update docs/BENCHMARKS.md
+bench: $(STEGCLUSTER) setup ## Measure codec and cluster, and update docs/benchmarks.md
 	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
-	benches/system/cluster/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
+	benches/system/cluster/throughput.py --stegcluster $(STEGCLUSTER) --write docs/benchmarks.md
 	benches/system/cluster/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/cluster/ledger.py --stegcluster $(STEGCLUSTER)
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Extracts the secret from a stego image. Written only from docs/FORMAT.md.
+"""Extracts the secret from a stego image. Written only from docs/format.md.
 
     pip install numpy pypng pycryptodome argon2-cffi
     python3 docs/read_stego.py image.png [PASSPHRASE_FILE] > secret
 
 The image is a PNG or a JPEG. The whole file is the passphrase. It cannot read a robust
-secret; the reader for browsers (HIDE.md) can. This script shares
+secret; the reader for browsers (hide.md) can. This script shares
 no code with stegcluster. It checks that the document is complete. It reads plain payloads and all
 methods of keyed ones, and exits with 1 if there is no payload.
 """
@@ -28,7 +28,7 @@ MAGIC = bytes.fromhex("d353679c")
 HEAD = 48
 TAG = 16
 LANES = 32
-# FORMAT.md, "The code".
+# format.md, "The code".
 COLUMNS = [0x81 | (i * 27 + 50) % 64 << 1 for i in range(64)]
 
 

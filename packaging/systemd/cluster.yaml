@@ -10,7 +10,7 @@
 #   n2: 10.0.0.2:8081
 #   n3: 10.0.0.3:8081
 #
-# docs/GETTING_STARTED.md in /usr/share/doc/stegcluster shows how to keep other machines out of the
+# docs/cluster.md in /usr/share/doc/stegcluster shows how to keep other machines out of the
 # cluster.
 # stegcluster-serve(1) explains every setting.
 cluster: stegcluster

@@ -49,7 +49,7 @@ pub const OUTDATED: &str = "is an older copy, from before the other members join
 pub fn outdated_advice(name: &str, dir: &str) -> String {
     format!(
         "If you have marked images with this copy, or the others are lost, first see \"A node with old \
-         data\" in OPERATE.md. To rejoin, run `stegcluster start-over --data-dir {dir}`. Then {}",
+         data\" in operate.md. To rejoin, run `stegcluster start-over --data-dir {dir}`. Then {}",
         invite_advice(name)
     )
 }

@@ -1,7 +1,7 @@
 //! Steganography: embeds secrets in images and extracts them.
 //!
 //! The input and output are bytes in memory: no async, no files, no network. Every call blocks
-//! its thread. Begin reading with [`Codec`]. `docs/FORMAT.md` describes the layout of a payload.
+//! its thread. Begin reading with [`Codec`]. `docs/format.md` describes the layout of a payload.
 //!
 //! A program that accepts untrusted images should call [`subprocess::enable`]. Without it, all
 //! image decoders run in the caller's process.

@@ -783,10 +783,10 @@ fn default_cover_has_the_expected_capacity() {
     assert_eq!(info, expected);
 }
 
-/// Reads the test vectors in `docs/FORMAT.md`: `name: value` lines in blocks that begin with
+/// Reads the test vectors in `docs/format.md`: `name: value` lines in blocks that begin with
 /// `vector`.
 fn documented_vectors() -> Vec<std::collections::BTreeMap<&'static str, &'static str>> {
-    include_str!("../../docs/FORMAT.md")
+    include_str!("../../docs/format.md")
         .split("```text\nvector: ")
         .skip(1)
         .map(|block| {
@@ -850,7 +850,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Checks the images in `docs/vectors/` and their intermediate values in `docs/FORMAT.md`.
+/// Checks the images in `docs/vectors/` and their intermediate values in `docs/format.md`.
 /// `STEGCLUSTER_REGENERATE=1` rewrites the images. On failure, prints the expected text.
 #[test]
 fn keyed_test_vectors_match() {
@@ -858,7 +858,7 @@ fn keyed_test_vectors_match() {
     let encoded = file(&cover);
     let correct = phrase("correct horse");
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/vectors");
-    let document = include_str!("../../docs/FORMAT.md");
+    let document = include_str!("../../docs/format.md");
     let secret = b"Meet at the old mill.";
     let mut missing = String::new();
     for (name, seed, method, bits, passphrase) in [
@@ -910,7 +910,7 @@ fn keyed_test_vectors_match() {
             missing += &format!("```text\n{block}```\n\n");
         }
     }
-    assert!(missing.is_empty(), "docs/FORMAT.md should contain:\n\n{missing}");
+    assert!(missing.is_empty(), "docs/format.md should contain:\n\n{missing}");
 }
 
 /// Malicious files. Each must be rejected quickly, with a clear error, and without allocating

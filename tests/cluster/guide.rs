@@ -29,9 +29,9 @@ use crate::machines::{FOUNDERS, MACHINES, Machines, on_machines, static_binary};
 use crate::pages::{Block, blocks};
 use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
-pub const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
+pub const GETTING_STARTED: &str = include_str!("../../docs/cluster.md");
 const README: &str = include_str!("../../README.md");
-const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
+const LEARN_RAFT: &str = include_str!("../../docs/learn-raft.md");
 
 /// Output fragments that must match exactly, including their numbers.
 const EXACT_OUTPUT: [&str; 6] = [
@@ -174,7 +174,7 @@ fn run_page(machines: &mut Machines, name: &str, page: &str) -> Vec<String> {
 #[test]
 fn getting_started_examples_work() {
     on_machines(3, &[], |machines| {
-        let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED).len();
+        let commands = run_page(machines, "cluster.md", GETTING_STARTED).len();
         assert!(commands >= 16, "only {commands} blocks of commands were found");
 
         // With the secret file, a laptop that has lost its data needs no invitation.
@@ -253,7 +253,7 @@ fn demo_passes() {
 #[test]
 fn learn_raft_examples_work() {
     on_machines(3, &[], |machines| {
-        let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT).len();
+        let commands = run_page(machines, "learn-raft.md", LEARN_RAFT).len();
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });
 }

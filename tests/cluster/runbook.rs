@@ -1,4 +1,4 @@
-//! Runs every procedure of RUNBOOK.md and OPERATE.md on the machines of `guide`. Each must end in
+//! Runs every procedure of RUNBOOK.md and operate.md on the machines of `guide`. Each must end in
 //! `healthy`. The faults are in `runbook/scenarios.md`, which also explains its format.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use crate::machines::{FOUNDERS, Machines, on_machines};
 use crate::pages::{Block, blocks};
 use crate::support::{TIMEOUT, poll};
 
-const PAGES: [&str; 2] = ["RUNBOOK.md", "OPERATE.md"];
+const PAGES: [&str; 2] = ["RUNBOOK.md", "operate.md"];
 const SCENARIOS: &str = "tests/cluster/runbook/scenarios.md";
 const PROFILE: &str = "tests/cluster/runbook/profile.sh";
 const MACHINES: usize = 5;
@@ -154,7 +154,7 @@ impl Drop for Processes {
     }
 }
 
-/// Prepares the machines as in GETTING_STARTED.md, and runs the procedures of the scenario `name`.
+/// Prepares the machines as in cluster.md, and runs the procedures of the scenario `name`.
 #[allow(clippy::print_stderr, reason = "shown by the test harness, for a failed test only")]
 fn run_scenario(name: &str, tools: &[&str]) {
     let scenarios = sections(&read(SCENARIOS));
@@ -169,7 +169,7 @@ fn run_scenario(name: &str, tools: &[&str]) {
         let (_, setup) = GETTING_STARTED.split_once("\n## TLS and tokens").unwrap();
         let setup = blocks(setup).into_iter().take_while(|block| !block.is("stays"));
         for block in setup.filter(|block| !block.words.is_empty()) {
-            run(machines, "GETTING_STARTED.md", &block, None);
+            run(machines, "cluster.md", &block, None);
         }
         for machine in FOUNDERS {
             machines.check(machine, "echo 'data_dir: data/{id}' >> cluster.yaml", 0, &[]);

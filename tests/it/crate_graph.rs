@@ -1,4 +1,4 @@
-//! Checks what each crate must not depend on, directly or through others. `docs/ARCHITECTURE.md`
+//! Checks what each crate must not depend on, directly or through others. `docs/architecture.md`
 //! lists the same rules.
 
 use std::collections::BTreeSet;

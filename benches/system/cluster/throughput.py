@@ -15,7 +15,7 @@ The load goes to one cluster at a time, so that both have the same conditions.
 
     benches/system/cluster/throughput.py --stegcluster target/release/stegcluster --seconds 10
     benches/system/cluster/throughput.py --only commit --clients 20
-    benches/system/cluster/throughput.py --write docs/BENCHMARKS.md      # the table there, as `make bench` does
+    benches/system/cluster/throughput.py --write docs/benchmarks.md      # the table there, as `make bench` does
 """
 
 import argparse

@@ -44,7 +44,7 @@ from PIL import Image
 SIZE = 512
 # Our payload has a header, a tag and the secret's name. They count as payload bytes.
 OVERHEAD_BYTES = 66
-# The largest secret for 512 x 512 pixels (docs/FORMAT.md).
+# The largest secret for 512 x 512 pixels (docs/format.md).
 SECRET_BYTES_MAX = 4478
 # Our carriers are the first 20 AC modes in zigzag order.
 IS_CARRIER = np.array([[1 <= v + u <= 5 for u in range(8)] for v in range(8)])

@@ -1,5 +1,5 @@
 //! Content negotiation (RFC 9110, section 12.5.1). Every route that can respond with JSON or with
-//! raw bytes decides with [`negotiate`]. `docs/API.md` explains the rule to users.
+//! raw bytes decides with [`negotiate`]. `docs/api.md` explains the rule to users.
 
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, VARY};
 

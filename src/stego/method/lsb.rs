@@ -281,7 +281,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes one bit at a time, as `docs/FORMAT.md` describes it.
+    /// Writes one bit at a time, as `docs/format.md` describes it.
     fn reference_write(
         layout: PixelLayout,
         raster: &mut [u8],

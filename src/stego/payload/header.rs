@@ -1,5 +1,5 @@
 //! The header of a plain payload: one that `lsb` writes without a passphrase. The header is not
-//! encrypted. `docs/FORMAT.md` describes each byte.
+//! encrypted. `docs/format.md` describes each byte.
 
 use super::compress::PackFlags;
 use crate::error::{Result, StegoError};

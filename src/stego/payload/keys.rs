@@ -1,7 +1,7 @@
 //! Derives the keys for an image from a passphrase.
 //!
 //! Argon2id is slow on purpose, and its salt comes from the image. So an attacker must try each
-//! passphrase again for each image. `docs/FORMAT.md` explains the choices.
+//! passphrase again for each image. `docs/format.md` explains the choices.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! Turns a passphrase or a key file into the text from which keys are derived, so that the editor
-//! and the keyboard do not matter. `docs/FORMAT.md` has the rules. Begin with [`normalise`].
+//! and the keyboard do not matter. `docs/format.md` has the rules. Begin with [`normalise`].
 
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;

@@ -1,5 +1,5 @@
 //! The payload of phase1-steg-cluster, the system that this one replaces. We only read it.
-//! `docs/FORMAT.md` describes each byte.
+//! `docs/format.md` describes each byte.
 
 use super::compress::{self, ReserveFn, Secret};
 use super::warning::ExtractWarning;

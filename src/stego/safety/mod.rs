@@ -73,7 +73,7 @@ pub enum NoSafeSize {
     LittleTexture,
 }
 
-/// A broken rule of `docs/HIDE.md`: somebody may read, detect or lose a secret.
+/// A broken rule of `docs/hide.md`: somebody may read, detect or lose a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Risk {
     /// The secret is not encrypted.

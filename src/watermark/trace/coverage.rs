@@ -6,7 +6,7 @@
 //! it may choose by the fingerprint.
 //!
 //! The limits were chosen on 1,100 traces of real leaks and 90 of forgeries, from six photos and six
-//! graphics. docs/BENCHMARKS.md has the results for another selection.
+//! graphics. docs/benchmarks.md has the results for another selection.
 
 use std::ops::Range;
 

@@ -6,7 +6,7 @@
 //! A real thumbnail has no detail, so nothing is certain, and it keeps its name.
 //!
 //! The limits were chosen on ten photos of 1,920 pixels, on smaller and coarser JPEGs of them, and on six
-//! drawn graphics. docs/BENCHMARKS.md has the results for ten other photos.
+//! drawn graphics. docs/benchmarks.md has the results for ten other photos.
 
 use stegcluster_types::ForgeryCheck;
 

@@ -1,11 +1,11 @@
-// Runs nginx in front of a cluster, with the configuration in docs/OPERATE.md.
+// Runs nginx in front of a cluster, with the configuration in docs/operate.md.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFile, writeFile } from "node:fs/promises";
 import { until } from "./cluster.mjs";
 
-const MANUAL = await readFile(new URL("../../../docs/OPERATE.md", import.meta.url), "utf8");
+const MANUAL = await readFile(new URL("../../../docs/operate.md", import.meta.url), "utf8");
 
 /** The documented configuration. */
 export const DOCUMENTED = MANUAL.match(/```nginx\n(.*?)```/s)[1];

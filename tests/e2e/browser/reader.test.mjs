@@ -42,7 +42,7 @@ function png(width, height, rows) {
   return Buffer.concat([Buffer.from("89504e470d0a1a0a", "hex"), ...chunks.flat()]);
 }
 
-/** Returns an image whose plain payload (FORMAT.md) expands to 65 MiB. */
+/** Returns an image whose plain payload (format.md) expands to 65 MiB. */
 function secretBomb() {
   const SIDE = 1000;
   const body = deflateRawSync(Buffer.alloc(65 << 20));

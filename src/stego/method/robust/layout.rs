@@ -1,4 +1,4 @@
-//! The format of a robust payload: its head, its encryption, and its carriers. `docs/FORMAT.md`
+//! The format of a robust payload: its head, its encryption, and its carriers. `docs/format.md`
 //! specifies it. Nothing here may change, and no position depends on floating-point numbers.
 
 use chacha20::ChaCha20;

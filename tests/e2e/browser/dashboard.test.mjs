@@ -450,7 +450,10 @@ describe("three nodes", () => {
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
       // The first attempt goes on without the network, so it has ended before this round trip has.
-      await page.evaluate(() => (release(), fetch("healthz").then(() => {})));
+      await page.evaluate(async () => {
+        release();
+        await fetch("healthz");
+      });
       assert.match(await page.textContent("#embed-outcome dl"), /Secret3 bytes/);
       await assertAccessible(page, "an embedded message");
     });
@@ -580,7 +583,7 @@ describe("three nodes", () => {
       const before = await total();
       const ended = page.waitForResponse("**/api/test-runs/*/end");
       await page.selectOption("#bench-mode", "commit");
-      await page.fill("#bench-clients", "2");
+      await page.fill("#bench-clients", "3");
       await page.fill("#bench-amount", "3");
       await page.click("#bench-start");
       await textIs(page, "#bench-outcome h2", /^Running$/);
@@ -767,7 +770,10 @@ test("a lying device at a member's address gets no file, name or credential", as
     await show(page, "extract");
     assert.ok(await page.isDisabled("#extract-form button[type=submit]"));
     // An attempt would say at once what it is doing.
-    const textAfterSubmit = (form) => (form.requestSubmit(), form.nextElementSibling.textContent);
+    const textAfterSubmit = (form) => {
+      form.requestSubmit();
+      return form.nextElementSibling.textContent;
+    };
     assert.match(await page.$eval("#extract-form", textAfterSubmit), /appears here/);
   });
   const isPublicRead = (request) => /^(GET|OPTIONS) \/cluster\/(events\S*|failover) anonymous$/.test(request);
@@ -962,11 +968,12 @@ describe("batches and formats", () => {
     await page.context().addInitScript(() => {
       const send = fetch;
       globalThis.fetch = async (url, init) => {
+        if (url.includes("/api/v1/records/")) return Response.json({ mark: {} });
         if (!url.endsWith("/api/v1/mark")) return send(url, init);
         const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
         if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
         const image_b64 = btoa(`${request.name} for ${request.recipient}`);
-        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id }, robustness: "strong", warnings: [] });
+        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id, mark: {} }, robustness: "strong", warnings: [] });
       };
     });
     await page.reload();
@@ -1307,6 +1314,29 @@ describe("batches and formats", () => {
       assert.doesNotMatch(await page.$eval("body", (body) => body.textContent.replace(document.getElementById("drill-command").textContent, "")), flag);
       const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
       for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
+    });
+  });
+
+  test("a finished copy is made again if the ledger no longer names its recipient", async () => {
+    await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
+      await page.setInputFiles("#mark-image input", png);
+      await page.fill("#mark-names", "erika");
+      await mark(page, /^Marked 1 of 1 copy/);
+      const assertTraceable = async () => {
+        await mark(page, /^Marked 1 of 1 copy/);
+        const { bytes } = await download(page, "#mark-copies li > button");
+        const { records } = await (await fetch(`${cluster.url("n1")}/api/v1/records?for=erika`)).json();
+        assert.deepEqual(records.map((record) => record.stego_sha256), [createHash("sha256").update(bytes).digest("hex")]);
+      };
+      execFileSync(process.env.STEGCLUSTER, ["records", "forget", "--for", "erika", "--yes", "--servers", cluster.url("n1")], { stdio: "pipe", env: { HOME: cluster.dir } });
+      await assertTraceable();
+
+      // Another ledger begins at the same address.
+      await cluster.kill("n1");
+      await rm(path.join(cluster.dir, "n1"), { recursive: true });
+      cluster.run("n1");
+      await cluster.healthy("n1");
+      await assertTraceable();
     });
   });
 

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, beforeEach, test } from "node:test";
@@ -30,7 +30,9 @@ function serve(id) {
   processes.set(id, spawn(program, args, { env: environment(id), stdio: "ignore" }));
 }
 
-before(() => {
+before(async () => {
+  // Chromium cancels its requests when an address appears, as one for IPv6 does after a second.
+  await writeFile("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").catch(() => {});
   for (const line of ["link set lo up", "link add hotspot up type bridge", `address add ${ADDRESSES.n2}/28 dev hotspot`]) ip(line);
   for (const id of ["n1", "n3"]) {
     ip(`netns add ${id}`);

@@ -10,6 +10,7 @@ import { bytes, sentence } from "./format.js";
 
 /** The most that the files of one request may have, from `api/limits.rs`. */
 export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
+const WATCH_INTERVAL_MS = 250;
 
 /** The words for each remedy that a warning or an error may have. They name the controls of this page. */
 const REMEDIES = {
@@ -59,8 +60,8 @@ function proxyError(node, status) {
  * Sends a request and returns its successful response, whose `node` names the node that responded.
  *
  * @param {object} options `node`: use this node, which may be on another machine, so send it nothing
- *   private; `admin`: needs the admin token; `why`: the reason to show in the token prompt; all others
- *   are passed to `fetch`.
+ *   private; `admin`: needs the admin token; `why`: the reason to show in the token prompt; `isLost`: returns true
+ *   if the request should stop waiting for its node; all others are passed to `fetch`.
  */
 export async function request(path, { node = ownNode(), ...init } = {}) {
   if (init.body instanceof FormData) checkFiles(path, init.body);
@@ -84,7 +85,7 @@ function checkSize(files) {
   throw new ApiError(null, { error, code: "too_large" });
 }
 
-async function requestNode(node, path, { admin = false, why = "", headers = {}, signal, ...init }) {
+async function requestNode(node, path, { admin = false, why = "", isLost = isGone, headers = {}, signal, ...init }) {
   const base = baseUrl(node);
   for (;;) {
     const token = tokenFor(base);
@@ -95,7 +96,7 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
     }
     const auth = token ? { Authorization: `Bearer ${token}` } : {};
     const gone = new AbortController();
-    const watch = setInterval(() => isGone(node) && gone.abort(), 1000);
+    const watch = setInterval(() => isLost(node) && gone.abort(), WATCH_INTERVAL_MS);
     let response;
     try {
       const streamed = await fetch(base + path, {

@@ -29,14 +29,16 @@ function show() {
     "is-single": state.status.nodes.length === 1,
     "is-temporary": state.status.temporary,
     "is-visitor": state.visitor !== null,
+    "is-gone": isOwnNodeGone(),
     "is-silent": isSilent(),
     "is-not-recording": !isRecording,
   };
   for (const [name, applies] of Object.entries(situation)) document.documentElement.classList.toggle(name, applies);
   if (state.visitor) showOwnNodeLink();
   const isGone = isOwnNodeGone();
-  const has = { "any-node": !isSilent(), "own-node": !isGone, quorum: !isGone && isRecording };
-  for (const button of document.querySelectorAll("button[data-needs]")) button.disabled = !has[button.dataset.needs];
+  const has = { "any-node": !isSilent(), "own-node": !isGone, quorum: isRecording, "own-quorum": !isGone && isRecording };
+  for (const control of document.querySelectorAll("[data-needs]")) control.disabled = !has[control.dataset.needs];
+  for (const option of document.querySelectorAll("option:disabled:checked")) option.parentElement.selectedIndex = 0;
   if (wasGone && !isGone) refreshView();
   wasGone = isGone;
   setText(byId("cluster-name"), state.status.cluster_name);

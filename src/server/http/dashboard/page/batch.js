@@ -48,18 +48,16 @@ export class Batch {
     for (const file of this.files) {
       signal.throwIfAborted();
       onFile(file);
-      try {
-        const digest = await fileDigest(file);
-        for (const row of this.rows) {
-          // The key is a digest, because it outlives the page and must not reveal a name.
-          // With the address, a namesake in a later list gets copies of their own.
-          const { name, email } = row.recipient;
-          const key = await sha256(new Blob([JSON.stringify([digest, file.name, name, email, this.options])]));
-          row.slots.push({ file, key });
-          updateCopies(row);
-        }
-      } catch (error) {
-        this.addFailure(file, this.rows, error);
+      const digest = await fileDigest(file).catch((error) => this.addFailure(file, this.rows, error));
+      if (!digest) continue;
+      for (const row of this.rows) {
+        // The key is a digest, because it outlives the page and must not reveal a name.
+        // With the address, a namesake in a later list gets copies of their own.
+        const { name, email } = row.recipient;
+        const key = await sha256(new Blob([JSON.stringify([digest, file.name, name, email, this.options])]));
+        if (stored.has(key) && !(await isTraceable(stored.get(key), signal))) stored.delete(key);
+        row.slots.push({ file, key });
+        updateCopies(row);
       }
     }
   }
@@ -130,6 +128,17 @@ export class Batch {
       }
       await storeCopy(key, blob);
     }
+  }
+}
+
+/** Asks the ledger whether it still names the copy's recipient. It may be another one by now, or have erased the name. */
+async function isTraceable({ record }, signal) {
+  try {
+    const present = await requestJson(`/api/v1/records/${record.id}`, { signal });
+    return present.stego_sha256 === record.stego_sha256 && present.mark?.for === record.mark.for;
+  } catch (error) {
+    if (error.code === "not_found") return false;
+    throw error;
   }
 }
 

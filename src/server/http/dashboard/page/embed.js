@@ -74,6 +74,9 @@ function describeCapacity(capacity) {
   if (!size) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
   if (!cover.file && !capacity.robust) return h("p", {}, `The secret has ${bytes(size)}, so the node uses more bits per sample, or a larger default cover.`);
+  const asPng = capacity.methods.find((one) => one.method === "lsb");
+  const fallsBack = method === "jpeg" && !form.elements.method.value && !isEncrypted() && size <= asPng?.capacity_bytes;
+  if (fallsBack) return note("warn", `${bytes(size)} exceed the ${holds} of a JPEG, so the result will probably be a PNG.`);
   return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
 }
 
@@ -124,7 +127,7 @@ async function embed({ signal, progress, show }) {
   show(
     resultHead("Embedded", downloadLink("embed-download", "Download the image", stego, name)),
     response.robust ? null : h("p", { id: "embed-advice", class: "note" }, "Send the image as a file. A messenger recompresses photos, which destroys the secret."),
-    h("p", { class: "note" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
+    h("p", { class: "note unless-gone" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
     ...warningNotes(response.warnings),
     comparison,
     details(response),
@@ -183,8 +186,12 @@ function submit() {
 export function startEmbed() {
   onSubmit(form, submit);
   // The secret is either a file or a message.
-  typed.addEventListener("input", () => secret.file && secret.set([]));
-  secret.input.addEventListener("input", () => secret.file && (typed.value = ""));
+  typed.addEventListener("input", () => {
+    if (secret.file) secret.set([]);
+  });
+  secret.input.addEventListener("input", () => {
+    if (secret.file) typed.value = "";
+  });
   cover.input.addEventListener("input", () => capacities.clear());
   form.addEventListener("input", () => {
     embedId = newId();

@@ -1,4 +1,4 @@
-// Sends test load from this page to all nodes in turn, and draws the results live. The load ends
+// Sends test load from this page to all nodes, and draws the results live. The load ends
 // when the page is closed. Its records are test records: the page deletes them at the end, and the
 // cluster does so if the page was closed.
 
@@ -20,37 +20,42 @@ const outcome = new Outcome(byId("bench-outcome"), { form, worksOnAnyNode: true 
 
 // ---- Requests ----
 
+/** Sends a request of `run`. It fails as soon as its node is known to be down, as that of a real client would. */
+function post(path, node, run, init) {
+  return request(path, { node, signal: run.signal, isLost: () => !reachable().includes(node), method: "POST", ...init });
+}
+
 const writeHeaders = (run) => ({ "Idempotency-Key": newId(), "X-Test-Run": run.id });
 
 function embed(node, run) {
   const body = new FormData();
   body.set("file", SECRET);
-  return request("/api/v1/embed", { node, signal: run.signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders(run) } });
+  return post("/api/v1/embed", node, run, { body, headers: { Accept: "image/png", ...writeHeaders(run) } });
 }
 
 function extract(node, run, image) {
   const body = new FormData();
   body.set("file", image);
-  return request("/api/v1/extract", { node, signal: run.signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
+  return post("/api/v1/extract", node, run, { body, headers: { Accept: "application/octet-stream" } });
 }
 
 const WORKLOADS = {
-  commit: (node, run) => request("/api/commit", { node, signal: run.signal, method: "POST", headers: writeHeaders(run) }),
+  commit: (node, run) => post("/api/commit", node, run, { headers: writeHeaders(run) }),
   embed,
   extract: (node, run) => extract(node, run, run.image),
   roundtrip: async (node, run) => extract(node, run, await (await embed(node, run)).blob()),
 };
 
 /**
- * Sends requests to all nodes in turn, until the time or the number of requests is used up.
- * Failed requests are not retried.
+ * Sends requests until the time or the number of requests is used up. A client stays with one node
+ * while that responds, so a silent node does not stop all clients. Failed requests are not retried.
  */
-async function client(run, first) {
+async function client(run, index) {
   const { plan, signal } = run;
   for (let turn = 0; !signal.aborted; turn += 1) {
     if (plan.requests ? turn >= plan.requests : performance.now() - run.started >= plan.seconds * 1000) return;
     const up = reachable();
-    const node = up.length ? up[(first + turn) % up.length] : state.home;
+    const node = up.length ? up[index % up.length] : state.home;
     const sent = performance.now();
     try {
       await WORKLOADS[plan.mode](node, run);
@@ -152,7 +157,7 @@ async function sendLoad({ signal, progress, show }) {
       before = tick(run, charts, before);
       setText(live, counts(run));
     }, TICK_MS);
-    await Promise.all(Array.from({ length: Number(clients.value) }, (_, first) => client(run, first)));
+    await Promise.all(Array.from({ length: Number(clients.value) }, (_, index) => client(run, index)));
     clearInterval(timer);
     signal.throwIfAborted();
     // The rate of a short rest would be far too high or too low.

@@ -55,7 +55,7 @@ const isCut = (from, to) => cuts.has(`${from} ${to}`);
 
 function makeNode(name) {
   const menu = faultMenu(name);
-  return { element: h("li", { "data-node": name }, h("strong", { title: name }, name), menu.element), menu };
+  return { element: h("li", { class: "ring-node", "data-node": name }, h("strong", { title: name }, name), menu.element), menu };
 }
 
 function cutDirections({ id, cut_links }) {

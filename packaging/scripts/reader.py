@@ -20,7 +20,7 @@ import sys
 import notices
 
 PACKAGE = "stegcluster-reader"
-TARGET = "wasm32-unknown-unknown"
+TARGET = "wasm32-wasip1"
 PAGE = pathlib.Path("src/reader/page")
 CARGO_HOME = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
 # Mail programs and messengers must carry the file without trouble.
@@ -31,21 +31,14 @@ def output(*command):
     return subprocess.check_output(command, text=True).strip()
 
 
-def bind(module, work):
-    """Returns the module's bindings in JavaScript, and the module that they load."""
-    flags = ["--locked", "--manifest-path", "packaging/scripts/bindgen/Cargo.toml", "--target-dir", work / "bindgen"]
-    subprocess.run(["cargo", "run", *flags, "--", module, work], check=True)
-    return (work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes()
-
-
 def compile_module(target_dir):
-    """Returns the path of the module, before wasm-bindgen has processed it."""
+    """Returns the WebAssembly module."""
     flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster",
              f"--remap-path-prefix={CARGO_HOME}=/cargo"]
-    command = ["packaging/scripts/with-target.sh", TARGET, "cargo", "rustc", "--locked", "--package", PACKAGE]
-    command += ["--crate-type", "cdylib", "--profile", "reader", "--target", TARGET, "--target-dir", target_dir]
+    command = ["packaging/scripts/with-target.sh", TARGET, "cargo", "build", "--locked", "--package", PACKAGE]
+    command += ["--profile", "reader", "--target", TARGET, "--target-dir", target_dir]
     subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
-    return target_dir / TARGET / "reader/stegcluster_reader.wasm"
+    return (target_dir / TARGET / f"reader/{PACKAGE}.wasm").read_bytes()
 
 
 def hash_source(text):
@@ -53,7 +46,7 @@ def hash_source(text):
     return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
 
 
-def assemble(bindings, module, version):
+def assemble(module, version):
     names = ("main.js", "style.css", "worker.js", "index.html")
     script, style, worker, page = ((PAGE / name).read_text("utf-8") for name in names)
     policy = [
@@ -70,7 +63,7 @@ def assemble(bindings, module, version):
         "policy": "; ".join(policy),
         "style": style,
         "script": script,
-        "worker": bindings + worker,
+        "worker": worker,
         "module": base64.b64encode(gzip.compress(module, mtime=0)).decode(),
         "version": version,
         "notices": html.escape(notices.text(notices.linked(TARGET, PACKAGE))),
@@ -82,13 +75,10 @@ def main():
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     target_dir = pathlib.Path(sys.argv[1]).resolve()
-    # wasm-bindgen would put the commit of any repository around Cargo's home into the module.
-    os.environ["GIT_CEILING_DIRECTORIES"] = CARGO_HOME
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", TARGET))
     versions = {package["name"]: package["version"] for package in metadata["packages"]}
     # Another toolchain may build the rest, so this has a directory of its own.
-    work = target_dir / "reader"
-    page = assemble(*bind(compile_module(work), work), versions[PACKAGE])
+    page = assemble(compile_module(target_dir / "reader"), versions[PACKAGE])
     if len(page) > BYTES_MAX:
         sys.exit(f"the reader has {len(page)} bytes, more than the {BYTES_MAX} allowed")
     path = target_dir / f"{PACKAGE}.html"

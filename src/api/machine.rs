@@ -67,10 +67,14 @@ pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
     }
     Some(format!(
         "the other members work, but do not reach {}. If this lasts, let TCP port {} through the \
-         firewall of its machine",
+         firewall of its machine; {MTU_ADVICE}",
         own.id, own.raft_port
     ))
 }
+
+/// Follows the advice to open a port. A link that drops large packets looks like a firewall.
+pub const MTU_ADVICE: &str =
+    "if that does not help, check whether the network drops large packets (MTU)";
 
 /// What to do if other machines cannot reach a node in WSL2.
 pub const WSL_ADVICE: &str = "If WSL2 is behind its default NAT, put networkingMode=mirrored under \

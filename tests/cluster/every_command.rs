@@ -216,7 +216,7 @@ fn load_outlasts_the_own_node_and_a_firewall_is_named() {
         }
         machines.start_node("n1", "stegcluster serve");
         let advice = "let TCP port 5001 through the firewall";
-        machines.wait("n1", "stegcluster status", 5, &["(without n1)", advice]);
+        machines.wait("n1", "stegcluster status", 5, &["NO QUORUM on n1", "(without n1)", advice]);
         machines.wait("n1", "stegcluster mark photo.jpg --for Tom", 5, &[advice]);
     });
 }

@@ -639,8 +639,7 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
             let text = machines.wait_for_output(machine, "stegcluster status", cause);
             assert!(!text.contains("Start") && !text.contains("DOWN"), "{text}");
         };
-        let blocked =
-            "n3 runs, but no other node reaches its Raft port. To fix that, let TCP port 5001";
+        let blocked = "n3 runs, but no other node reaches its Raft port. First let TCP port 5001";
         firewall(machines, "add", 5001);
         for id in FOUNDERS {
             machines.start_node(id, &format!("stegcluster serve --id {id} {PEERS}"));

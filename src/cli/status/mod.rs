@@ -289,9 +289,28 @@ mod tests {
         down.nodes[1].healthy = false;
         down.nodes[1].responds = false;
         down.nodes[1].link_failure = Some(LinkFailure::Refused);
+        let minority = text(&[Ok(down.clone())], usize::MAX);
+        assert!(minority.contains("leader n1, term 3, quorum in doubt\n"), "{minority}");
+
+        down.nodes.push(NodeStatus { id: "n3".parse().unwrap(), ..down.nodes[0].clone() });
         let text = text(&[Ok(down)], usize::MAX);
         assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
         assert!(text.contains("n2    127.0.0.1:1  Follower  DOWN   yes"), "{text}");
+    }
+
+    #[test]
+    fn no_quorum_is_said_of_one_node_while_the_others_may_commit() {
+        for (failure, start) in
+            [(LinkFailure::Silent, "NO QUORUM on n1: "), (LinkFailure::Refused, "NO QUORUM: ")]
+        {
+            let mut own = status("n1", Role::Follower, 3);
+            own.quorum = false;
+            own.nodes[1].responds = false;
+            own.nodes[1].link_failure = Some(failure);
+            own.nodes.push(NodeStatus { id: "n3".parse().unwrap(), ..own.nodes[1].clone() });
+            let text = text(&[Ok(own)], usize::MAX);
+            assert!(text.starts_with(start), "{text}");
+        }
     }
 
     #[test]

@@ -34,7 +34,13 @@ pub(super) fn render(seen: &Observations, width: usize) -> Vec<StyledLine> {
         return vec![(format!("{health}: no server sent its status"), style)];
     };
     let doubt = if report.verified { "" } else { " (unverified)" };
-    let header = wrapped(&format!("{health}: {}{doubt}", summary(status)), width, 2);
+    let scope = match &status.node {
+        Some(own) if report.health == Health::NoQuorum && others_may_commit(seen, status) => {
+            format!(" on {own}")
+        }
+        _ => String::new(),
+    };
+    let header = wrapped(&format!("{health}{scope}: {}{doubt}", summary(status)), width, 2);
     let mut lines: Vec<StyledLine> = header.into_iter().map(|line| (line, style)).collect();
     lines.push((String::new(), Style::Plain));
     lines.extend(table(seen, &status.nodes, width));
@@ -45,6 +51,19 @@ pub(super) fn render(seen: &Observations, width: usize) -> Vec<StyledLine> {
         lines.push((format!("ledger: {}", counted(records, "record")), Style::Faint));
     }
     lines
+}
+
+/// Returns true if a majority of the voters are not known to be down or without a quorum.
+fn others_may_commit(seen: &Observations, status: &ClusterStatus) -> bool {
+    has_majority(status, |voter| {
+        let own = seen.statuses.iter().find(|it| it.node.as_ref() == Some(&voter.id));
+        own.is_none_or(|own| own.quorum) && seen.absence(voter) != Some(Absence::Stopped)
+    })
+}
+
+fn has_majority(status: &ClusterStatus, counts: impl Fn(&NodeStatus) -> bool) -> bool {
+    let voters = status.nodes.iter().filter(|node| node.voter);
+    2 * voters.clone().filter(|voter| counts(voter)).count() > voters.count()
 }
 
 fn summary(status: &ClusterStatus) -> String {
@@ -66,6 +85,8 @@ fn summary(status: &ClusterStatus) -> String {
     let quorum = match (status.quorum, status.can_lose) {
         (false, _) => "no quorum".to_owned(),
         (true, _) if status.nodes.len() == 1 => "a single node: no redundancy".to_owned(),
+        // A leader needs about two seconds to notice that it has lost its quorum.
+        (true, _) if !has_majority(status, |voter| voter.responds) => "quorum in doubt".to_owned(),
         (true, more) => format!("can lose {more} more"),
     };
     let name = &status.cluster_name;

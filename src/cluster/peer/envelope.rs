@@ -183,7 +183,7 @@ pub enum EnvelopeError {
     NotAPeer,
     #[error(
         "{from} writes wire format {theirs}, and this node, stegcluster {}, works only with the \
-         previous release and the next one; see UPGRADE.md",
+         previous release and the next one; see \"Upgrade\" in operate.md",
         env!("CARGO_PKG_VERSION")
     )]
     WireFormat { from: NodeName, theirs: u32 },

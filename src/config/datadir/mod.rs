@@ -103,7 +103,7 @@ pub enum DataDirError {
     #[error(
         "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
          with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
-         version with an empty --data-dir, and run `stegcluster backup restore`; see UPGRADE.md",
+         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade\" in operate.md",
         path.display()
     )]
     OldVersion { path: PathBuf },

@@ -81,7 +81,7 @@ pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> 
     (!names.is_empty()).then(|| {
         format!(
             "the files of {} were deleted or replaced. Stop no node before `stegcluster backup create \
-             --out FILE` has saved the ledger. Then see \"Missing files\" in RUNBOOK.md",
+             --out FILE` has saved the ledger. Then see \"Missing files\" in operate.md",
             names.join(", ")
         )
     })

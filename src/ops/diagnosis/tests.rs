@@ -100,7 +100,7 @@ fn node_that_sends_requests_runs_although_both_of_its_ports_refuse() {
     own.nodes[2].sends_requests = true;
     let text = text(&[own], &[("n3", ClientPort::Refuses)]);
     assert_begins(&text, "n3 runs, but");
-    assert!(text.contains("TCP ports 5001 and 8081"), "{text}");
+    assert!(text.contains("TCP ports 5001 and 8081") && text.contains("MTU"), "{text}");
 }
 
 #[test]
@@ -134,6 +134,7 @@ fn single_broken_link_is_named() {
     let n1 = status("n1", &[("n3", LinkFailure::Silent)]);
     let text = text(&[n1, status("n2", &[]), status("n3", &[])], &[]);
     assert_begins(&text, "n1 cannot reach n3 at 10.0.0.9:5001, although both run.");
+    assert!(text.contains("firewalls") && text.contains("MTU"), "{text}");
 }
 
 #[test]

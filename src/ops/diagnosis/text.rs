@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{LinkFailure, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_api::machine::LEFTOVER_ADVICE;
+use stegcluster_api::machine::{LEFTOVER_ADVICE, MTU_ADVICE};
 
 use super::{Diagnosis, Loss};
 use crate::health::address;
@@ -36,12 +36,12 @@ impl Diagnosis<'_> {
             Self::Obstacle { node, text } => format!("{node}: {text}"),
             Self::DivergedLedgers => {
                 "The nodes' ledgers have diverged. Keep all data directories, \
-                                      and see \"Diverged ledgers\" in RUNBOOK.md"
+                                      and see \"Diverged ledgers\" in operate.md"
                     .to_owned()
             }
             Self::TwoLeaders => {
                 "Two nodes lead in the same term, so their ledgers may differ. Keep \
-                                 all data directories, and see \"Diverged ledgers\" in RUNBOOK.md"
+                                 all data directories, and see \"Diverged ledgers\" in operate.md"
                     .to_owned()
             }
             Self::LostData(node) => format!(
@@ -76,8 +76,8 @@ impl Diagnosis<'_> {
                 last_resort(nodes, *loss)
             ),
             Self::BrokenLink { from, to } => format!(
-                "{from} cannot reach {} at {}, although both run. To connect them, let TCP port {} \
-                 through the firewalls between their machines",
+                "{from} cannot reach {} at {}, although both run. First let TCP port {} through \
+                 the firewalls between their machines; {MTU_ADVICE}",
                 to.id,
                 address(to, to.raft_port),
                 to.raft_port
@@ -149,7 +149,8 @@ fn subject(nodes: &[&NodeName], one: &'static str, many: &'static str) -> String
 
 fn blocked(nodes: &[&NodeName], ports: &[u16], stopped: &[&NodeName]) -> String {
     let mut text = format!(
-        "{}, but no other node reaches {}. To fix that, let TCP {} {} through the firewall of {}",
+        "{}, but no other node reaches {}. First let TCP {} {} through the firewall of {}; \
+         {MTU_ADVICE}",
         subject(nodes, "runs", "run"),
         plural(nodes, "its Raft port", "their Raft ports"),
         plural(ports, "port", "ports"),

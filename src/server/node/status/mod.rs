@@ -310,7 +310,7 @@ impl StatusPublisher {
         warnings.update_for_nodes(DIVERGED_WARNING, consensus.diverged_peers(), |peers| {
             format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all data \
-                 directories, and see \"Diverged ledgers\" in RUNBOOK.md"
+                 directories, and see \"Diverged ledgers\" in operate.md"
             )
         });
     }

@@ -19,6 +19,7 @@ use crate::record::KeyId;
 /// - `deafen`: The Raft port refuses new connections until restored. Open connections stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum FaultAction {
     Crash,
     Pause,
@@ -38,6 +39,7 @@ pub enum Direction {
     In,
     /// Messages to peers do not arrive.
     Out,
+    /// No messages pass in either direction.
     #[default]
     Both,
 }
@@ -46,6 +48,7 @@ pub enum Direction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
+    /// The fault to inject.
     pub action: FaultAction,
     /// The node that should fail. Default: the node that gets the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -92,11 +95,11 @@ pub struct RestoreRequest {
     pub node: Option<NodeName>,
 }
 
-/// Body of `POST /admin/transfer-leader`. Without `to`, the most up-to-date follower becomes the
-/// leader.
+/// Body of `POST /admin/transfer-leader`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
+    /// The next leader. Default: the most up-to-date follower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeName>,
 }
@@ -115,7 +118,9 @@ pub enum MembersAction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MembersRequest {
+    /// Whether to add or to remove the node.
     pub action: MembersAction,
+    /// The node to add or to remove.
     pub node: NodeName,
 }
 
@@ -189,6 +194,7 @@ pub struct AdminResponse {
 /// A completed leadership transfer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TransferReport {
+    /// The leader when the transfer began.
     pub old_leader: NodeName,
     /// Equal to `old_leader` if that node was the leader already.
     pub new_leader: NodeName,

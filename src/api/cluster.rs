@@ -14,10 +14,15 @@ use crate::traffic::TrafficDelta;
 // Do not rename the variants: `jq` commands in the documentation match their JSON names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Role {
+    /// Orders the writes, and replicates them. A node in solo mode reports this role too.
     Leader,
+    /// A voter that receives the leader's log.
     Follower,
+    /// Asks the voters to elect it.
     Candidate,
+    /// Receives the log, but does not vote.
     Learner,
+    /// The node has no current role, or the reporting node does not know it.
     #[default]
     Unknown,
 }
@@ -34,6 +39,7 @@ display_as_json!(Role);
 /// - `faulted`: Isolated or paused by `/admin/faults`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum NodeMode {
     Normal,
     #[default]
@@ -49,13 +55,17 @@ display_as_json!(NodeMode);
 /// Response to `GET /api/v1/status`: the state of all nodes, as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
+    /// The name that the cluster is configured with.
     pub cluster_name: String,
+    /// Identifies the cluster. Null until this node belongs to one.
     #[schema(required, value_type = Option<String>, format = "uuid")]
     pub cluster_uuid: Option<ClusterUuid>,
     /// The responding node.
     #[schema(required)]
     pub node: Option<NodeName>,
+    /// The current Raft term, as far as this node knows.
     pub term: u64,
+    /// The leader's name. Null if this node knows no leader.
     #[schema(required)]
     pub leader_id: Option<NodeName>,
     /// `HOST:PORT` of the leader's client port.
@@ -85,6 +95,7 @@ pub struct ClusterStatus {
     /// --local` without `--data-dir`.
     #[serde(default)]
     pub temporary: bool,
+    /// The authentication that this node requires.
     pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
@@ -101,7 +112,9 @@ pub struct ClusterStatus {
 /// A warning that may explain why a node does not work with all others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Obstacle {
+    /// How much the node knows about the cause.
     pub kind: ObstacleKind,
+    /// The warning, for a person to read.
     pub text: String,
 }
 
@@ -111,6 +124,7 @@ pub struct Obstacle {
 /// - `waiting`: The text says only what the node waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum ObstacleKind {
     Known,
     Guessed,
@@ -123,6 +137,7 @@ pub enum ObstacleKind {
 /// - `rejected`: Something responds there, but does not act as that member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum LinkFailure {
     Refused,
     Silent,
@@ -135,6 +150,7 @@ pub enum LinkFailure {
 /// - `tokens`: A bearer token with each request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum AuthMode {
     #[default]
     Open,
@@ -149,6 +165,7 @@ pub struct TrafficReport {
     pub time_ms: u64,
     /// The sender.
     pub node: NodeName,
+    /// The counts for each peer and kind of message.
     pub sent: Vec<TrafficDelta>,
 }
 
@@ -156,13 +173,17 @@ pub struct TrafficReport {
 /// "reporting node" is the one that served `GET /api/v1/status`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
+    /// The node's name.
     pub id: NodeName,
+    /// The number that identifies the node in Raft. Null until the cluster has assigned one.
     #[schema(required)]
     pub raft_id: Option<u64>,
     /// The host in the node's client address.
     pub ip: String,
+    /// The port for clients.
     #[schema(maximum = 65535)]
     pub http_port: u16,
+    /// The port for peers.
     #[schema(maximum = 65535)]
     pub raft_port: u16,
     /// A node in solo mode reports `Leader`, although it has no followers. Before their cluster
@@ -172,8 +193,11 @@ pub struct NodeStatus {
     pub responds: bool,
     /// The node responds, its disk works, and it has not stopped replicating.
     pub healthy: bool,
+    /// The node's state, apart from its Raft role.
     pub mode: NodeMode,
+    /// True if the node votes, and counts towards the quorum.
     pub voter: bool,
+    /// The latest Raft term that the node knows.
     pub term: u64,
     /// Name of the leader that this node follows.
     #[schema(required)]
@@ -228,6 +252,8 @@ pub struct NodeStatus {
     /// Only on the leader: milliseconds since a quorum last acknowledged it.
     #[schema(required)]
     pub quorum_ack_ms: Option<f64>,
+    /// 99th percentile of the Raft log's fsync time since the node started, in milliseconds.
+    /// Rounded up to a histogram bucket. Null without samples, or above the last bucket.
     #[schema(required)]
     pub fsync_p99_ms: Option<f64>,
     /// Age in milliseconds of the node's oldest unfinished write to the Raft log, if there is one.
@@ -262,6 +288,7 @@ pub struct NodeStatus {
     pub qps_1m: f64,
     /// 95th percentile of the duration of client requests in the last minute, in milliseconds.
     pub p95_ms: f64,
+    /// Seconds since the node started.
     pub uptime_s: f64,
     /// The node's wall clock when it made this entry, in milliseconds since the Unix epoch.
     #[schema(required)]
@@ -269,6 +296,7 @@ pub struct NodeStatus {
     /// How far the node's clock is ahead of the median of all nodes, in milliseconds. Negative if it is
     /// behind.
     pub clock_error_ms: i64,
+    /// The node's stegcluster version. Empty if unknown.
     pub version: String,
 }
 
@@ -290,6 +318,7 @@ pub struct LinkStatus {
 /// A node's own health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum NodeCondition {
+    /// The node has no known problem.
     #[default]
     #[serde(rename = "healthy")]
     Healthy,
@@ -341,6 +370,7 @@ pub enum LeaderState {
     /// The node has no leader, or is the leader.
     #[serde(rename = "no leader to watch")]
     None,
+    /// There is no evidence that the leader has failed.
     #[serde(rename = "leader alive")]
     Alive,
     /// There is some evidence that the leader is dead.
@@ -363,6 +393,7 @@ pub struct VoteDenial {
     pub by: NodeName,
     /// The term of the election.
     pub term: u64,
+    /// The kind of `cause`, for programs.
     pub reason: DenialReason,
     /// A human-readable explanation.
     pub cause: String,
@@ -380,6 +411,7 @@ pub enum DenialReason {
     VotedForAnother,
     /// The voter had recent contact with a leader.
     HasLeader,
+    /// The request to the voter failed or timed out.
     NoResponse,
 }
 
@@ -512,13 +544,16 @@ pub fn split_addr(addr: &str) -> (String, u16) {
 /// Response to `GET /cluster/node`: where a node keeps its files, and how it was started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
+    /// The responding node.
     #[schema(required)]
     pub node: Option<NodeName>,
+    /// The node's stegcluster version.
     pub version: String,
     /// The cluster's data format, as far as this node knows. It rises once all members can read the
     /// new one. Null if the node cannot read its ledger yet.
     #[schema(required)]
     pub format: Option<u32>,
+    /// The path of the data directory on the node's machine.
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,

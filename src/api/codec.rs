@@ -33,6 +33,7 @@ pub struct EmbedResponse {
     pub record: Option<RecordView>,
     /// The node that did the work.
     pub node: NodeName,
+    /// The method, the sizes and the warnings.
     #[serde(flatten)]
     pub summary: EmbedSummary,
     /// The stego image in standard base64.
@@ -40,6 +41,7 @@ pub struct EmbedResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(required, content_encoding = "base64", nullable = false)]
     pub stego_image_b64: Option<String>,
+    /// Where the record was stored when the node responded.
     pub durability: Durability,
     /// True if the ledger already had a record with this id.
     pub replayed: bool,
@@ -51,6 +53,7 @@ pub struct EmbedResponse {
 pub struct ExtractResponse {
     /// A new id for this response. The ledger has no record with this id.
     pub request_id: RecordId,
+    /// Size of the secret, before base64 encoding.
     pub recovered_size_bytes: u64,
     /// The media type, guessed from the content.
     pub recovered_mime: String,
@@ -70,6 +73,7 @@ pub struct ExtractResponse {
 /// A ledger record as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
+    /// The fields of the record itself.
     #[serde(flatten)]
     pub record: Record,
     /// `record.time_ms` as RFC 3339, in UTC.
@@ -108,6 +112,7 @@ impl From<Record> for RecordView {
 /// Response to `GET /api/test-runs/{run}/records`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TestRecordsResponse {
+    /// One page of the run's records.
     pub records: Vec<RecordView>,
     /// The value of `after` for the next page, which may be empty. Null on the last page.
     #[schema(required)]
@@ -124,6 +129,7 @@ pub struct EndTestRunResponse {
 /// JSON response to `POST /api/v1/mark`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
+    /// The copy's record in the ledger.
     pub record: RecordView,
     /// Always `quorum`.
     pub durability: Durability,
@@ -132,6 +138,7 @@ pub struct MarkResponse {
     /// `image/jpeg`, `image/png` or `image/webp`.
     #[schema(pattern = "^image/(jpeg|png|webp)$")]
     pub media_type: String,
+    /// The verdict on how well the watermark survives changes to the copy.
     pub robustness: Robustness,
     /// The measurements behind `robustness`. If the first copy of an image passes them by a wide
     /// margin, further copies repeat its results.
@@ -186,6 +193,7 @@ pub struct RecordsResponse {
     pub next: Option<RecordId>,
     /// Number of all records on this node at the time of the read, regardless of filters.
     pub total: u64,
+    /// How fresh this listing is.
     pub consistency: Consistency,
 }
 
@@ -195,6 +203,7 @@ pub struct RecordsResponse {
 /// - `stale`: Includes only the records that this node has, which may be out of date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Consistency {
     #[default]
     Linearizable,

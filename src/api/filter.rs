@@ -16,6 +16,7 @@ pub struct RecordFilter {
     pub recipient: Option<Recipient>,
     /// The SHA-256 of the original, of the image that was made from it, or of a parent's original.
     pub image: Option<Digest>,
+    /// The earliest time of a record, inclusive.
     pub since: Option<Since>,
 }
 

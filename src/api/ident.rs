@@ -21,6 +21,7 @@ pub const FORMAT_OLDEST: u32 = 3;
 
 /// The error for a text that is not a valid [`NodeName`] or [`RecordId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum IdentError {
     #[error(
         "the name {0:?} must be 1 to {NAME_LENGTH_MAX} characters of a-z, A-Z, 0-9, '-', '_' or '.'"
@@ -53,6 +54,7 @@ const NAME_LENGTH_MAX: usize = 64;
 macro_rules! string_newtype {
     ($name:ident) => {
         impl $name {
+            /// Returns the validated text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -151,7 +153,9 @@ display_as_json!(Term);
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
 )]
 pub struct LogPosition {
+    /// The term of the leader that created the entry.
     pub term: u64,
+    /// The entry's place in the log.
     pub index: u64,
 }
 

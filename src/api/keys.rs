@@ -8,6 +8,7 @@ use crate::record::KeyId;
 /// A watermark key, without its key material.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyInfo {
+    /// Identifies the key in the records of the copies that it made.
     pub id: KeyId,
     /// When the key was generated (RFC 3339).
     #[schema(format = DateTime)]

@@ -13,14 +13,18 @@ const EXAMPLES_MAX: u64 = 5;
 /// An acknowledged record, with the digest that the client received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AckedWrite {
+    /// The id under which every ledger must list the record.
     pub id: RecordId,
+    /// The `stego_sha256` that the record must have.
     pub digest: Digest,
 }
 
 /// All records that one node lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerDump {
+    /// The node's address, for messages.
     pub node: String,
+    /// The id and the `stego_sha256` of each record, including any duplicates.
     pub entries: Vec<(RecordId, Digest)>,
 }
 

@@ -3,6 +3,8 @@
 //! The server and our own client share them, so that both always agree. Nothing here does I/O,
 //! reads a clock or draws random numbers. Begin with [`record::Record`].
 
+#![warn(missing_docs)]
+
 pub mod admin;
 pub mod cluster;
 pub mod codec;

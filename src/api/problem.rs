@@ -12,26 +12,47 @@ use crate::ident::NodeName;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
+    /// The request is malformed, or asks for something that the node rejects.
     BadRequest,
+    /// The token is missing or unknown.
     Unauthorized,
+    /// The token's role, or the request's origin or host, is not allowed.
     Forbidden,
+    /// The path, or the record or image that it names, does not exist.
     NotFound,
+    /// The path exists, but not with this HTTP method.
     MethodNotAllowed,
+    /// The request's body arrived too slowly.
     RequestTimeout,
+    /// A different request has already used this id.
     IdempotencyConflict,
+    /// The secret does not fit into the cover.
     CoverTooSmall,
+    /// The image has too few pixels for a watermark.
     ImageTooSmall,
+    /// The watermark would be unreadable, or the image cannot be saved in the requested format.
     CannotMark,
+    /// The given original matches no record, or cannot be read.
     UnknownOriginal,
+    /// The request exceeds a limit on size, pixels or processing time.
     TooLarge,
+    /// The file is no image, is corrupt, or has an unsupported format.
     NotAnImage,
+    /// No secret could be extracted from the image.
     NoPayload,
+    /// The node has no capacity for the request now. Retry later.
     Busy,
+    /// The node cannot serve the request yet, for example while it joins. Retry later.
     NotReady,
+    /// A node needs its operator, or an admin request was not confirmed.
     Unavailable,
+    /// The node reaches no leader that commits writes.
     NoQuorum,
+    /// Only the leader serves this request.
     NotLeader,
+    /// An injected fault has paused the node.
     Faulted,
+    /// An unexpected failure, such as a panic or a storage error.
     #[default]
     Internal,
 }
@@ -41,8 +62,10 @@ display_as_json!(Code);
 /// Size of a cover, in pixels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CoverSize {
+    /// The number of pixels in a row.
     #[schema(minimum = 1)]
     pub width: u32,
+    /// The number of rows.
     #[schema(minimum = 1)]
     pub height: u32,
 }
@@ -52,6 +75,7 @@ pub struct CoverSize {
 pub struct Problem {
     /// A human-readable message: what failed, and what to do.
     pub error: String,
+    /// The kind of error, for programs.
     pub code: Code,
     /// Present if the request succeeds with another option.
     #[serde(

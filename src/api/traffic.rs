@@ -15,10 +15,13 @@ pub enum RpcKind {
     Probe,
     /// Checks whether a peer also suspects the leader.
     SuspicionPoll,
+    /// Asks whether a voter would grant its vote, before the candidate raises its term.
     Prevote,
+    /// A candidate's request for a vote.
     Vote,
     /// A leadership transfer.
     Transfer,
+    /// Snapshot data, for a node that the log cannot bring up to date.
     Snapshot,
     /// Everything else: forwarded records and reads, status, bootstrap, admin requests.
     Other,
@@ -29,6 +32,7 @@ pub enum RpcKind {
 pub struct TrafficDelta {
     /// The peer's name, or its address if the name is not known.
     pub to: String,
+    /// What the messages were for.
     pub kind: RpcKind,
     /// Messages sent.
     pub count: u64,

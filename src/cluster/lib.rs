@@ -14,6 +14,7 @@
 //! - `observe` records events, failovers, traffic and metrics.
 //! - `replica` assembles these parts for a real or a simulated node.
 
+#![warn(missing_docs)]
 #![allow(rustdoc::private_intra_doc_links, reason = "the docs are built with private items")]
 
 pub mod bootstrap;

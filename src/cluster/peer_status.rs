@@ -23,7 +23,9 @@ const READER_WINDOW: Duration = Duration::from_secs(3);
 /// The results of the requests for one peer's status.
 #[derive(Debug, Clone, Default)]
 pub struct PeerStatus {
+    /// The last status that the peer has sent. It stays when later requests fail.
     pub status: Option<NodeStatus>,
+    /// When `status` arrived. `None` until the first one does.
     pub received_at: Option<Instant>,
     /// When the oldest request without a response was sent.
     pub pending_since: Option<Instant>,

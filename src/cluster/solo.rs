@@ -47,8 +47,11 @@ pub struct QuorumSample {
 /// A change of solo mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SoloTransition {
-    /// Begin solo mode. The node has had no quorum for `isolated`.
-    Begin { isolated: Duration },
+    /// Begin solo mode.
+    Begin {
+        /// How long the node has had no quorum.
+        isolated: Duration,
+    },
     /// End solo mode, because a probe succeeded.
     End,
 }

@@ -24,9 +24,15 @@ pub enum NodeState {
     Forming,
     /// The node has a cluster, but not yet its place in Raft's configuration. A write goes to the
     /// leader.
-    Joining { has_quorum: bool },
+    Joining {
+        /// The node reaches a leader that commits.
+        has_quorum: bool,
+    },
     /// A write goes to the leader.
-    Member { has_quorum: bool },
+    Member {
+        /// The node reaches a leader that commits.
+        has_quorum: bool,
+    },
     /// The node has had no quorum for some time. A write fails at once.
     Solo,
     /// The node can store nothing, and rejects writes.
@@ -44,6 +50,7 @@ pub fn refusal_warning(cause: impl std::fmt::Display) -> String {
 
 /// Why a node must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Dismissal {
     #[error("this node was removed from its cluster (stegcluster members remove)")]
     Removed,
@@ -58,12 +65,14 @@ pub enum Dismissal {
 /// A node's place in Raft's configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Place {
+    /// The node has neither formed nor joined a cluster yet.
     #[default]
     NoCluster,
     /// The node is not listed yet, or waits for its promotion.
     Pending,
     /// The node is a learner, and stays one for now: the cluster has [`VOTERS_MAX`] voters.
     NonVoter,
+    /// The node votes. During joint consensus, it is in both sets of voters.
     Voter,
 }
 
@@ -87,7 +96,9 @@ impl Place {
 /// Everything that decides a node's state.
 #[derive(Debug, Clone, Default)]
 pub struct NodeFacts {
+    /// The node's own health. Only a fatal condition changes the state.
     pub condition: NodeCondition,
+    /// Whether Raft's configuration lists the node, and as what.
     pub place: Place,
     /// The node reaches a leader that commits.
     pub has_quorum: bool,

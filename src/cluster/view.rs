@@ -15,12 +15,15 @@ pub const VOTERS_MAX: usize = 5;
 /// A member of the cluster, with the addresses for clients and for peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
+    /// Identifies the member in Raft. The cluster never uses an id twice.
     pub raft_id: RaftId,
+    /// The name that operators use. It passes to a node that replaces this one.
     pub name: NodeName,
     /// `HOST:PORT` for clients.
     pub http_addr: String,
     /// `HOST:PORT` for peers.
     pub raft_addr: String,
+    /// False for a learner, which replicates the log without a vote.
     pub voter: bool,
 }
 
@@ -43,6 +46,7 @@ impl RaftConfig {
 /// Replication health, as seen by the leader of `term`. Computed in `raft::progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationHealth {
+    /// The term of the leader that reports this.
     pub term: Term,
     /// The leader has committed an entry of its term, and no entry is stuck.
     pub commits: bool,
@@ -57,13 +61,16 @@ pub struct ReplicationHealth {
 pub struct LeaderView {
     /// This node's Raft id; `None` until it belongs to a cluster.
     pub me: Option<RaftId>,
+    /// The leader of `term`, which may be this node. `None` while no leader is known.
     pub leader: Option<RaftId>,
     /// During an election, the node that has this node's vote.
     pub candidate: Option<RaftId>,
+    /// The newest term that this node knows.
     pub term: Term,
     /// True on a leader whose lease is valid, and on a follower that knows its leader. Whether this
     /// node reaches a quorum is part of its `NodeState`.
     pub has_leader: bool,
+    /// The last entry of this node's log, which may not be committed.
     pub last_log: LogPosition,
     /// The log index up to which entries are committed, as far as this node knows.
     pub committed: u64,
@@ -136,6 +143,7 @@ pub(crate) fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }
 
+/// Makes members for tests and simulations.
 #[cfg(any(test, feature = "simulation"))]
 pub mod testing {
     use super::*;

@@ -9,12 +9,18 @@ pub enum Source {
     Flag(String),
     /// An environment variable.
     Variable(String),
-    /// The configuration file and, if known, the line.
+    /// The configuration file.
     #[display("{path}{}", line.map(|line| format!(" line {line}")).unwrap_or_default())]
-    File { path: String, line: Option<usize> },
+    File {
+        /// The file's path, as messages show it.
+        path: String,
+        /// Counts from 1. `None` if unknown.
+        line: Option<usize>,
+    },
     /// A restriction that the node has kept from its last start.
     #[display("settings.json")]
     Saved,
+    /// Nobody has set the value.
     #[display("default")]
     Default,
 }
@@ -47,6 +53,7 @@ pub type Result<T, E = ConfigError> = std::result::Result<T, E>;
 
 /// An invalid configuration. Each message is one line, and the process exits with code 2.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ConfigError {
     #[error("{path}: {cause}; check the path given with --config or STEGCLUSTER_CONFIG")]
     Unreadable { path: String, cause: std::io::Error },

@@ -38,6 +38,7 @@ pub enum Entry {
     Init,
     /// It forms a cluster with all nodes of its list, or joins theirs with the secret.
     Form,
+    /// It joins the cluster that issued this invitation.
     Invited(Invitation),
     /// It forms no cluster: it is a member, or joins with the secret.
     Join,

@@ -6,6 +6,7 @@
 //! what a node keeps for its next start, and [`datadir`] has its other files. Through [`local_node`], commands
 //! find the nodes of this machine.
 
+#![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
 pub mod datadir;
@@ -53,7 +54,9 @@ mod heading {
 /// The validated configuration of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServeConfig {
+    /// The name that all nodes of the cluster share.
     pub cluster_name: String,
+    /// This node's name.
     pub id: NodeName,
     /// Listen address for clients.
     pub listen: SocketAddr,
@@ -67,7 +70,9 @@ pub struct ServeConfig {
     pub peers: Vec<PeerConfig>,
     /// The addresses in `--join`, and the other members as this node last knew them.
     pub hints: Vec<Contact>,
+    /// How the node gets into its cluster.
     pub entry: Entry,
+    /// Where the node keeps its identity, its Raft log and its ledger.
     pub data_dir: PathBuf,
     /// The process that started this node deletes its data directory when it stops.
     pub is_temporary: bool,
@@ -75,8 +80,11 @@ pub struct ServeConfig {
     pub restricting_settings: BTreeMap<String, String>,
     /// The files for HTTPS on the client port.
     pub tls: Option<TlsFiles>,
+    /// The settings that the node uses as they are.
     pub settings: Settings,
+    /// The intervals and timeouts of Raft and of the failure detector.
     pub timings: Timings,
+    /// When to take snapshots and to compact the log.
     pub snapshots: SnapshotConfig,
 }
 

@@ -29,6 +29,7 @@ const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 /// A configured peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {
+    /// The peer's name in the node list.
     pub name: NodeName,
     /// `HOST:PORT` of the peer's client port.
     pub http_addr: String,
@@ -48,7 +49,9 @@ impl PeerConfig {
 pub struct Contact {
     /// `None` for an address in `--join`, which may be that of any member.
     pub name: Option<NodeName>,
+    /// The address of the client port.
     pub http_addr: String,
+    /// The address of the Raft port.
     pub raft_addr: String,
 }
 
@@ -81,6 +84,7 @@ pub fn parse_contacts(text: &str) -> Result<Contacts, String> {
 pub struct Endpoint {
     /// IPv6 addresses are stored without brackets.
     pub host: String,
+    /// The TCP port.
     pub port: u16,
 }
 

@@ -35,8 +35,11 @@ pub const RESTART_VARIABLE: &str = "STEGCLUSTER_RESTARTED";
 /// The settings from each source. Earlier sources override later ones.
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
+    /// From the command line.
     pub flags: Layer,
+    /// From the `STEGCLUSTER_*` variables.
     pub environment: Layer,
+    /// From the configuration file. Empty without one.
     pub file: Layer,
     /// Where a node keeps its data by default.
     pub user_dirs: UserDirs,
@@ -45,6 +48,7 @@ pub struct Layers {
 /// A valid configuration, and where its values come from.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResolvedConfig {
+    /// The values that the node runs with.
     pub config: ServeConfig,
     /// The text and the source of each value, without the invitation.
     pub values: Layer,

@@ -39,16 +39,21 @@ pub struct SavedSettings {
 /// What a member needs to start without any flag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedMember {
+    /// This node's name.
     pub id: NodeName,
     /// The canonical path of the data directory, by which a node recognises a copy.
     pub dir: PathBuf,
+    /// The cluster's name.
     pub cluster: String,
+    /// Listen address for clients.
     pub listen: SocketAddr,
+    /// Listen address for peers.
     pub raft_listen: SocketAddr,
     /// The advertised `HOST:PORT` of the client port.
     pub advertise: String,
     /// The host of the Raft port, if it is not that of the client port.
     pub raft_host: Option<String>,
+    /// The other members, as this node last knew them.
     pub members: Vec<Contact>,
     /// The nodes that this one has known before. They include removed and lost members.
     #[serde(default)]

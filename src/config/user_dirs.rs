@@ -168,7 +168,9 @@ impl LocalNode {
 /// What a machine remembers of its node's cluster, apart from the data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedMembership {
+    /// The name of this machine's node.
     pub id: NodeName,
+    /// The cluster that the node belonged to.
     pub cluster: ClusterUuid,
 }
 

@@ -4,6 +4,8 @@
 //! is twice as large as all the watermark's own code. Here it is compiled once, and not again for
 //! the watermark's tests. No transform is normalised.
 
+#![warn(missing_docs)]
+
 use std::sync::Arc;
 
 use realfft::RealFftPlanner;

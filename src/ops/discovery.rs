@@ -94,6 +94,7 @@ fn running_node_advice(node: &LocalNode) -> Option<String> {
 
 /// The reason why a command cannot use the discovered cluster.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DiscoveryError {
     #[error("{first} and {second} belong to different clusters; choose one with --servers")]
     DifferentClusters { first: String, second: String },
@@ -145,7 +146,9 @@ pub enum DiscoveryError {
 pub struct SeedServers {
     /// Addresses from flags or the config file. If set, these are the only seeds.
     pub configured: Option<Servers>,
+    /// The user's bearer token, if one was given.
     pub token: Option<Token>,
+    /// The certificates that the user trusts. If set, addresses without a scheme use HTTPS.
     pub roots: Option<RootCerts>,
     /// Called with a server whose connection had the token, and crossed a network without TLS.
     pub on_token_exposed: fn(&Server),

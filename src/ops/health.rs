@@ -14,10 +14,15 @@ use crate::client::ClientError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
+    /// The cluster reports itself healthy, and every node that responded has a quorum.
     Healthy,
+    /// Writes commit, but the cluster is not fully healthy.
     Degraded,
+    /// There is no leader that commits writes.
     NoQuorum,
+    /// A term has two leaders, or the nodes' cluster ids or ledgers differ.
     Conflict,
+    /// No node has sent a usable status.
     Unreachable,
 }
 
@@ -27,9 +32,11 @@ pub type StatusResult = Result<ClusterStatus, ClientError>;
 /// The cluster's health and the merged status of its nodes, as printed by `status --json`.
 #[derive(Debug, Serialize)]
 pub struct HealthReport {
+    /// The verdict on the whole cluster.
     pub health: Health,
     /// False if the status comes from addresses that the user's stopped node remembers.
     pub verified: bool,
+    /// The merged status. `None` if the cluster is unreachable.
     #[serde(flatten)]
     pub status: Option<ClusterStatus>,
     /// The nodes that respond to this host, but not to the node whose status counts.

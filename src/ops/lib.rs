@@ -1,6 +1,8 @@
 //! Operates a cluster from outside: an HTTP client, discovery, health checks, local clusters, load
 //! tests, fault drills and charts. This crate prints nothing, and parses no flags.
 
+#![warn(missing_docs)]
+
 pub mod advice;
 pub mod client;
 pub mod diagnosis;

@@ -77,6 +77,7 @@ mod imp {
         COUNTER.set(0);
     }
 
+    /// Returns simulated time on a clock that does not jump. Its zero is arbitrary.
     pub fn steady() -> std::time::Duration {
         let now = super::now();
         let start = START.get().unwrap_or(now);
@@ -84,16 +85,19 @@ mod imp {
         now - start
     }
 
+    /// Returns the current host's simulated wall time, in milliseconds since the Unix epoch.
     pub fn unix_ms() -> u64 {
         let ms = EPOCH_MS + steady().as_millis() as u64;
         ms.saturating_add_signed(crate::sim::process::clock_ahead_ms())
     }
 
+    /// Returns a new id that is the same in each run with the same seed.
     pub fn uuid_v4() -> Uuid {
         COUNTER.set(COUNTER.get() + 1);
         Uuid::from_u128(COUNTER.get())
     }
 
+    /// Returns a new time-ordered id that is the same in each run with the same seed.
     pub fn uuid_v7() -> Uuid {
         Uuid::from_u128((u128::from(unix_ms()) << 80) | uuid_v4().as_u128())
     }

@@ -3,6 +3,7 @@
 //! This crate knows neither Raft nor images. With the feature `simulation`, the module `sim`
 //! replaces the clock, the threads, the network and the disk. Begin with [`rt`] and [`net`].
 
+#![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
 pub mod auth;

@@ -2,6 +2,8 @@
 //! that both show the same. Begin with [`summary`] for the text of a trace, [`Report`] for its web page, and
 //! [`diagram()`] for a failover.
 
+#![warn(missing_docs)]
+
 mod diagram;
 pub mod frame;
 mod page;

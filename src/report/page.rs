@@ -49,10 +49,13 @@ const LIMITS: [&str; 7] = [
 pub struct Report<'a> {
     /// The name of the traced file.
     pub name: &'a str,
+    /// The bytes of the traced file, from which the page makes a preview.
     pub file: &'a [u8],
     /// The originals that the user passed, by their digest.
     pub originals: &'a BTreeMap<Digest, &'a [u8]>,
+    /// The result of tracing `file`.
     pub response: &'a TraceResponse,
+    /// The same result in words.
     pub summary: &'a Summary,
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,

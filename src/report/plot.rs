@@ -17,11 +17,17 @@ use super::frame::shortened;
 pub mod colours {
     use super::Colour;
 
+    /// For axes, grid lines and reference lines.
     pub const GREY: Colour = Colour(0x7b, 0x82, 0x8b);
+    /// For the main series.
     pub const BLUE: Colour = Colour(0x00, 0x72, 0xb2);
+    /// Vermilion, for points that need attention.
     pub const RED: Colour = Colour(0xd5, 0x5e, 0x00);
+    /// Bluish green, for a further series.
     pub const GREEN: Colour = Colour(0x00, 0x9e, 0x73);
+    /// Reddish purple, which also marks the events of a figure.
     pub const PURPLE: Colour = Colour(0xb5, 0x5c, 0x91);
+    /// For a further series or a second reference line.
     pub const ORANGE: Colour = Colour(0xe6, 0x9f, 0x00);
 }
 use colours::{GREY, PURPLE};
@@ -29,6 +35,7 @@ use colours::{GREY, PURPLE};
 /// A chart with its legend.
 #[derive(Debug, Clone)]
 pub struct Figure {
+    /// The horizontal axis. Its label is below the plot.
     pub x: Axis,
     /// Its label is the title of the figure.
     pub y: Axis,
@@ -56,8 +63,11 @@ pub struct Axis {
 /// A set of points that are drawn in one colour and shape.
 #[derive(Debug, Clone)]
 pub struct Series {
+    /// The text in the legend.
     pub name: String,
+    /// Usually one of [`colours`].
     pub colour: Colour,
+    /// Whether the points are joined or drawn as dots.
     pub style: SeriesStyle,
     /// Pairs of x and y. A y that is not finite, or not positive on a logarithmic axis, leaves a
     /// gap in the line.
@@ -67,9 +77,11 @@ pub struct Series {
 /// How a series is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeriesStyle {
+    /// A line through the points, in their order.
     Line,
     /// A line, with the area below it lightly filled.
     Area,
+    /// A small dot for each point, without a line.
     Dots,
     /// Larger dots, for a few points that must stand out.
     LargeDots,
@@ -78,9 +90,11 @@ pub enum SeriesStyle {
 /// A dashed vertical line, with a label above the plot.
 #[derive(Debug, Clone)]
 pub struct Event {
+    /// The position, in the unit of the x axis.
     pub x: f64,
     /// Refers to a row of a table. It stands alone if the descriptions do not fit.
     pub number: usize,
+    /// A few words that follow the number in the label.
     pub description: String,
 }
 

@@ -27,7 +27,9 @@ pub struct Summary {
 /// One statement about the traced file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
+    /// The statement, in one line. It may contain untrusted names.
     pub headline: String,
+    /// The lines below the headline, with evidence and caveats. May be empty.
     pub details: Vec<String>,
     /// True if somebody is named, but not for the image that this entry is about.
     pub is_other_image: bool,

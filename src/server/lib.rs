@@ -3,6 +3,8 @@
 //! This is the only crate in which images and the cluster meet, and the only one that links
 //! RocksDB.
 
+#![warn(missing_docs)]
+
 mod http;
 pub mod node;
 pub mod rocks;

@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 /// - `add_original`: Trace the file again, with its `original`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Remedy {
     KeepLocation,
     RemoveLocation,

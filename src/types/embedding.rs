@@ -18,6 +18,7 @@ use crate::{Digest, Warning, display_as_json};
 /// - `erasure`: Records that names were erased. Only `/admin/forget` makes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Method {
     Lsb,
     Spread,
@@ -47,7 +48,9 @@ display_as_json!(Method);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
+    /// The secret is in the pixels.
     Png,
+    /// The secret is in the DCT coefficients.
     Jpeg,
 }
 
@@ -73,7 +76,9 @@ pub enum OutputFormat {
     /// A JPEG if the cover is lossy and has no alpha channel, otherwise a PNG.
     #[default]
     Auto,
+    /// A PNG, whatever the cover's format.
     Png,
+    /// A JPEG, whatever the cover's format.
     Jpeg,
 }
 
@@ -101,6 +106,7 @@ pub struct CoverInfo {
     pub height: u32,
     /// Number of colour channels that carry payload. Excludes alpha.
     pub channels: u8,
+    /// Low bits used in each colour sample.
     #[schema(maximum = 4)]
     pub lsb_per_channel: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
@@ -110,6 +116,7 @@ pub struct CoverInfo {
 /// A cover's capacity with one method.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MethodCapacity {
+    /// The method that these sizes apply to.
     pub method: Method,
     /// Low bits used in each colour sample.
     #[schema(minimum = 1, maximum = 4)]
@@ -131,6 +138,7 @@ pub struct CapacityResponse {
     /// Capacity with the requested method and bits.
     #[serde(flatten)]
     pub cover: CoverInfo,
+    /// The method that `capacity_bytes` applies to.
     pub method: Method,
     /// True if the capacity is for a secret with a passphrase.
     pub encrypted: bool,
@@ -156,11 +164,14 @@ pub struct RobustCapacity {
 /// Describes a new stego image.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedSummary {
+    /// The method that was used.
     pub method: Method,
     /// True if the secret survives a messenger. The method is then `jpeg`, as in the record, and
     /// `cover_info.capacity_bytes` considers only the cover's size.
     pub robust: bool,
+    /// The dimensions of the cover, and its capacity with that method.
     pub cover_info: CoverInfo,
+    /// Size of the secret before compression and encryption.
     pub secret_size_bytes: u64,
     /// The format of the stego image.
     pub format: Format,

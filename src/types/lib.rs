@@ -3,6 +3,8 @@
 //! This crate keeps the two apart: image code needs no API type, and the cluster needs no image
 //! code. The doc comments of these types are also their OpenAPI descriptions.
 
+#![warn(missing_docs)]
+
 mod advice;
 mod digest;
 mod embedding;

@@ -13,6 +13,7 @@ use crate::display_as_json;
 ///   alpha channel, and else a JPEG.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum CopyFormat {
     #[default]
     Auto,
@@ -26,7 +27,9 @@ pub enum CopyFormat {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Background {
+    /// Transparent areas become white.
     White,
+    /// Transparent areas become black.
     Black,
 }
 
@@ -51,6 +54,7 @@ impl Background {
 /// - `none`: No text and no date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Metadata {
     All,
     NoLocation,
@@ -108,6 +112,7 @@ impl FromStr for Background {
 /// - `black_and_white_upload`: A page, reduced to black and white, and then like `upload`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Attack {
     None,
     Upload,
@@ -119,6 +124,7 @@ pub enum Attack {
 /// How well the watermark can be read after one attack.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RobustnessCheck {
+    /// The change that was simulated.
     pub attack: Attack,
     /// Present for a transparent image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,6 +146,7 @@ pub struct RobustnessCheck {
 /// - `strokes`: Like `two_bands`, and the weight of text and lines carries the watermark too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Signal {
     OneBand,
     TwoBands,
@@ -152,6 +159,7 @@ pub enum Signal {
 ///   says why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Robustness {
     Strong,
     Weak,
@@ -168,6 +176,7 @@ display_as_json!(Signal);
 /// - `larger_post`: No thumbnail of the whole image explains it, but a larger post could.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum ForgeryCheck {
     NotChecked,
     Thumbnail,

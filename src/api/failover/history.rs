@@ -16,6 +16,7 @@ const CLOCK_READINGS: usize = 3;
 /// a monotonic clock that also runs while a laptop sleeps.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeHistory {
+    /// The node that made the observations.
     pub node: NodeName,
     /// Differs between two processes of one node.
     pub process: u64,
@@ -35,9 +36,11 @@ impl NodeHistory {
 /// A fact, and when a node learned it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Observation {
+    /// When the node learned the fact, in milliseconds since its process started.
     pub at_ms: f64,
     /// The term to which the fact belongs.
     pub term: u64,
+    /// What the node has done or seen.
     pub fact: Fact,
 }
 
@@ -52,7 +55,12 @@ pub enum Fact {
     CaughtUp,
     /// An injected fault begins on this node, or on a peer that has announced its exit. A peer's fault has
     /// the time at which the response to that announcement arrives.
-    Fault { node: NodeName, action: FaultAction },
+    Fault {
+        /// The node that fails.
+        node: NodeName,
+        /// The kind of fault.
+        action: FaultAction,
+    },
     /// The term's leader has transferred its leadership, as an operator had requested.
     RequestedTransfer {
         /// How long ago the request arrived.
@@ -62,6 +70,7 @@ pub enum Fact {
     Restored,
     /// A probe of the term's leader has failed.
     FailedProbe {
+        /// The node that was probed.
         leader: NodeName,
         /// Counts the failures in a row, from 1.
         attempt: u32,
@@ -74,9 +83,13 @@ pub enum Fact {
     },
     /// The node has received the response to its request, or has responded to that of `peer`.
     Message {
+        /// What the request was for.
         kind: MessageKind,
+        /// Whether this node sent or received the request.
         side: Side,
+        /// The node at the other end.
         peer: NodeName,
+        /// True if the receiver agreed, for example by granting its vote.
         is_granted: bool,
         /// How long ago the request was sent, or received.
         took_ms: f64,
@@ -91,6 +104,7 @@ pub enum MessageKind {
     SuspicionPoll,
     /// Recorded only by the successor.
     Transfer,
+    /// A candidate's request for a vote. Pre-votes are not recorded.
     Vote,
     /// The append with the first entry of a term. Recorded only by the followers.
     FirstEntry,
@@ -100,13 +114,16 @@ pub enum MessageKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
+    /// The node sent the request.
     Sender,
+    /// The node responded to the request.
     Receiver,
 }
 
 /// A history, and where it lies on an observer's clock.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlignedHistory {
+    /// The observations, with times on the node's own clock.
     pub history: NodeHistory,
     /// When the node's process started, in milliseconds on the observer's clock.
     pub started_ms: f64,

@@ -32,6 +32,7 @@ pub struct Timeline {
     pub origin_ms: f64,
     /// The leader before the fault.
     pub old_leader: NodeName,
+    /// How long the election, the pause in writes and the catch-up took.
     #[serde(flatten)]
     pub times: Times,
     /// The pause in writes around the election, and a later one if that was longer.
@@ -64,6 +65,7 @@ pub struct Times {
 pub struct Pause {
     /// Negative if the last write preceded the fault.
     pub from_ms: f64,
+    /// When the pause ended, in milliseconds since the fault.
     pub to_ms: f64,
 }
 
@@ -99,6 +101,7 @@ enum Cause {
 /// One thing that happened.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Step {
+    /// Milliseconds since the fault.
     pub at_ms: f64,
     /// The node on which it happened. Null for a step that only clients see.
     #[schema(required)]
@@ -115,17 +118,21 @@ pub struct Step {
 /// The states of one node.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Lane {
+    /// The node whose states these are.
     pub node: NodeName,
-    /// Sorted by time. The first one is the state before the fault, and its `from_ms` is null.
+    /// Sorted by time. The first one is the state before the fault.
     pub spans: Vec<Span>,
 }
 
 /// A state that lasts until the next span of its lane.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
 pub struct Span {
+    /// Milliseconds since the fault. Null for the state before the fault.
     #[schema(required)]
     pub from_ms: Option<f64>,
+    /// The node's role, or why it has none.
     pub state: LaneState,
+    /// The node's Raft term during the span.
     pub term: u64,
 }
 
@@ -133,11 +140,17 @@ pub struct Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LaneState {
+    /// The node leads in the span's term.
     Leader,
+    /// The node asks for votes.
     Candidate,
+    /// The node follows a leader, or waits for one.
     Follower,
+    /// The node is shutting down gracefully.
     Stopping,
+    /// The node is frozen, or does not respond for an unknown reason.
     Silent,
+    /// The node's process has ended.
     Down,
 }
 
@@ -146,8 +159,11 @@ stegcluster_types::display_as_json!(LaneState);
 /// A message that a node has sent.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Arrow {
+    /// What the message says.
     pub kind: ArrowKind,
+    /// The sender.
     pub from: NodeName,
+    /// The receiver.
     pub to: NodeName,
     /// Equal to `arrived_ms` if only one of the two nodes has recorded the message.
     pub sent_ms: f64,
@@ -159,14 +175,23 @@ pub struct Arrow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ArrowKind {
+    /// A probe of the leader that was refused or timed out.
     FailedProbe,
+    /// Asks whether the receiver also suspects the leader.
     SuspicionPoll,
+    /// The response to a suspicion poll: the leader seems dead.
     Agreement,
+    /// The leader tells its successor to take over.
     Transfer,
+    /// A candidate asks for a vote.
     VoteRequest,
+    /// The voter grants its vote.
     Vote,
+    /// The voter denies its vote.
     Denial,
+    /// The new leader sends the first entry of its term.
     FirstEntry,
+    /// A follower's response to the first entry.
     Acknowledgement,
 }
 

@@ -31,6 +31,7 @@ const SUFFIX_DIGITS: usize = 8;
 
 /// Why a list was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ListError {
     #[error("the list has no recipient")]
     Empty,
@@ -45,6 +46,7 @@ pub enum ListError {
 
 /// What is wrong with one line of a list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum LineFault {
     #[error(transparent)]
     Name(#[from] NameError),
@@ -88,6 +90,7 @@ impl LineFault {
 /// - `csv`: A table with a header, separated by commas, semicolons or tabs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum ListFormat {
     Lines,
     Csv,
@@ -96,6 +99,7 @@ pub enum ListFormat {
 /// Response to `POST /api/recipients`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecipientList {
+    /// How the list was read.
     pub format: ListFormat,
     /// In the order of the list. No two have the same name.
     pub recipients: Vec<ListedRecipient>,
@@ -108,6 +112,7 @@ pub struct RecipientList {
 pub struct ListedRecipient {
     /// The name for the ledger. It includes the address if somebody else has the same name.
     pub name: Recipient,
+    /// The mail address. Absent if the list has none for this recipient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
     /// A file name for this recipient's copies. It is valid on Linux, macOS and Windows, and unique

@@ -67,6 +67,7 @@ impl WatermarkId {
 /// A watermark, as recorded in the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Watermark {
+    /// The id that the watermark carries in the image.
     pub id: WatermarkId,
     /// Null if the name was erased.
     #[serde(rename = "for")]
@@ -114,6 +115,7 @@ pub struct Watermark {
 /// not change them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MarkOptions {
+    /// The requested format, which may be `auto`.
     pub format: CopyFormat,
     /// Absent if transparent areas were kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -33,6 +33,7 @@ const SIZE_CLASS_BYTES_MIN: u64 = 1024;
 /// - `local`: On one node. Only records from the solo mode of version 0.3.0 or earlier have this.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum Durability {
     Quorum,
     #[default]
@@ -45,11 +46,13 @@ display_as_json!(Durability);
 /// One ledger entry. Immutable once committed, except that names can be erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Record {
+    /// Unique in the ledger. A retry with the same id makes no second record.
     pub id: RecordId,
     /// Milliseconds since the Unix epoch, by the clock of the node that processed the embed.
     pub time_ms: u64,
     /// The node that processed the embed.
     pub node: NodeName,
+    /// How the secret was embedded, or what else the record stands for.
     pub method: Method,
     /// An upper bound on the size of the secret: a power of two, at least 1,024. Version 0.1.0
     /// recorded the exact size. A watermarked copy has no secret; in a backup, a copy of format 3 has
@@ -59,8 +62,11 @@ pub struct Record {
     pub cover_bytes: u64,
     /// Size of a watermarked copy. 0 for a stego image, unless version 0.1.0 made the record.
     pub stego_bytes: u64,
+    /// SHA-256 of the cover file or the original. Without an image, that of no bytes.
     pub cover_sha256: Digest,
+    /// SHA-256 of the stego image or the watermarked copy.
     pub stego_sha256: Digest,
+    /// Where the record was stored when it was acknowledged.
     pub durability: Durability,
     /// The name of the token that the client used, if the node requires tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +89,9 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("record {id} is invalid: {cause}")]
 pub struct InvalidRecord {
+    /// The id of the invalid record.
     pub id: RecordId,
+    /// The rule that the record breaks.
     pub cause: &'static str,
 }
 

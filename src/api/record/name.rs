@@ -18,6 +18,7 @@ const NAME_BYTES_MAX: usize = 200;
 
 /// The error from parsing an invalid [`Recipient`] or [`Title`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
     #[error("a name needs 1 to {NAME_BYTES_MAX} bytes")]
     Length,

@@ -16,6 +16,7 @@ const KATAKANA_OFFSET: u32 = 0x60;
 /// How certain it is that a text contains a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Occurrence {
+    /// The search found nothing like the name.
     Absent,
     /// Within a word, with other accents, word breaks or endings, or with its words apart.
     Possible,

@@ -27,6 +27,7 @@ pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 /// - `none`: Nothing was found.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum MatchKind {
     Exact,
     Mark,
@@ -42,6 +43,7 @@ pub enum MatchKind {
 pub struct TraceResponse {
     /// SHA-256 of the traced file.
     pub sha256: Digest,
+    /// The verdict.
     #[serde(rename = "match")]
     pub matched: MatchKind,
     /// Exactly the copies whose recipients are named. Empty unless `match` is `exact` or `mark`. A
@@ -123,6 +125,7 @@ pub struct Finding {
 /// An observation that proves nothing about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lead {
+    /// What the lead is based on.
     pub kind: LeadKind,
     /// The index in `images` of the image whose scores gave this lead, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,6 +148,7 @@ pub struct Lead {
 /// - `foreign`: The fine detail comes from another copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum DetailObjection {
     Unmarked,
     Foreign,
@@ -159,6 +163,7 @@ pub enum DetailObjection {
 /// - `original`: The file is the original itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum LeadKind {
     Unconfirmed,
     Forgery,
@@ -172,6 +177,7 @@ pub enum LeadKind {
 /// - `informed`: After the original was aligned and subtracted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "OpenAPI shows only the list above")]
 pub enum DetectionMode {
     Blind,
     Informed,
@@ -189,7 +195,9 @@ pub struct TracedImage {
     pub width: u32,
     /// Height of the recorded image, in pixels.
     pub height: u32,
+    /// Whether the copies were scored with or without the original.
     pub detection: DetectionMode,
+    /// How the image was cropped, scaled and rotated in the traced file.
     pub view: TraceGeometry,
     /// The image's corners in the traced file, clockwise from the image's top left. Each is `[x, y]`
     /// in pixels of the upright file. A corner may lie outside the file, as in a crop.
@@ -243,6 +251,7 @@ pub fn caveat(images: &[&TracedImage]) -> String {
 /// How strongly one copy's watermark is present in the traced file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CopyScore {
+    /// The id of the copy's record.
     pub record: RecordId,
     /// Null if the name was erased.
     #[serde(rename = "for")]

@@ -26,13 +26,18 @@ pub(super) fn instance_digest(instance: InstanceUuid) -> Digest {
     Digest::sha256(instance.0.as_bytes())
 }
 
-/// An initial member of a cluster. Addresses are `HOST:PORT`.
+/// An initial member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founder {
+    /// The id that the first founder has assigned to this node.
     pub raft_id: RaftId,
+    /// The name under which the node list has this node.
     pub name: NodeName,
+    /// The SHA-256 of the instance id of the node's data directory.
     pub instance_digest: Digest,
+    /// `HOST:PORT` for clients.
     pub http_addr: String,
+    /// `HOST:PORT` for peers.
     pub raft_addr: String,
 }
 
@@ -52,7 +57,9 @@ impl Founder {
 /// What the first founder chooses: the new cluster's id, founders and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapConfig {
+    /// The new cluster's random id.
     pub cluster: ClusterUuid,
+    /// The first voters, including the first founder.
     pub founders: Vec<Founder>,
     /// The shared secret that authenticates members. It is empty if the operator has provided one.
     #[serde(default)]
@@ -70,8 +77,11 @@ impl BootstrapConfig {
 /// The response to a hello request: the node's identity and its cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct HelloResponse {
+    /// The name of the node that responds.
     pub name: NodeName,
+    /// The SHA-256 of its instance id. The id itself is a founder's password.
     pub instance_digest: Digest,
+    /// The addresses that the node advertises.
     #[serde(flatten)]
     pub location: Location,
     /// The `cluster` setting.
@@ -92,8 +102,11 @@ pub struct HelloResponse {
 /// the node's addresses to the leader, and asks whether the node is still a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
+    /// The name under which the node wants to be a member.
     pub name: NodeName,
+    /// The id of the node's data directory.
     pub instance: InstanceUuid,
+    /// The addresses that the node advertises.
     #[serde(flatten)]
     pub location: Location,
     /// The node's Raft id. Set once the node is ready to receive log entries.
@@ -125,7 +138,9 @@ impl JoinRequest {
 /// The identity that the leader assigns to a joining node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinGrant {
+    /// The cluster that the node joins.
     pub cluster: ClusterUuid,
+    /// An id that no other data directory has had in this cluster.
     pub raft_id: RaftId,
     /// The cluster secret, if the node does not know it.
     pub secret: Option<SecretText>,
@@ -143,10 +158,16 @@ pub enum JoinResponse {
     Removed,
     /// Another data directory has joined under the node's name.
     Replaced,
-    /// The member with the node's name is another process, which runs at `raft_addr`.
-    NameInUse { raft_addr: String },
-    /// The receiver is not the leader. `leader` is the leader's Raft address, if known.
-    Redirect { leader: Option<String> },
+    /// The member with the node's name is another process.
+    NameInUse {
+        /// Where that process runs, as `HOST:PORT`.
+        raft_addr: String,
+    },
+    /// The receiver is not the leader.
+    Redirect {
+        /// The leader's Raft address, if known.
+        leader: Option<String>,
+    },
 }
 
 impl JoinResponse {

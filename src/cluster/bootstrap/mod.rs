@@ -53,6 +53,7 @@ use crate::view::Member;
 
 /// The cluster could not be formed or joined.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum BootstrapError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -196,7 +197,9 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
 /// This node's cluster and Raft id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberIdentity {
+    /// The cluster that this node has founded or joined.
     pub cluster: ClusterUuid,
+    /// This node's id. It stays the same for the life of the data directory.
     pub raft_id: RaftId,
     /// The first voters of the cluster; empty for a node that joined later.
     pub founders: Arc<[Founder]>,

@@ -83,6 +83,7 @@ impl HealthLimits {
 /// The input of one health check.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HealthSample {
+    /// This node leads, according to its own view.
     pub is_leader: bool,
     /// This node is the only voter, so no other node can take over.
     pub is_sole_voter: bool,
@@ -97,12 +98,18 @@ pub struct HealthSample {
 /// The action that the node must take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealthAction {
-    /// Transfer leadership, because a write has been pending for `stalled`.
-    Transfer { stalled: Duration },
+    /// Transfer leadership, because the disk is slow or stuck.
+    Transfer {
+        /// How long the write has been pending, without process pauses.
+        stalled: Duration,
+    },
     /// Transfer leadership before a write fails, because the disk is full.
     TransferDiskFull,
-    /// Force the process to exit, because a write has been pending for `stalled`.
-    Exit { stalled: Duration },
+    /// Force the process to exit, because the disk is stuck.
+    Exit {
+        /// How long the write has been pending, without process pauses.
+        stalled: Duration,
+    },
 }
 
 /// The state machine that turns health samples into a condition and actions.

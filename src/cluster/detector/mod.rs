@@ -40,8 +40,11 @@ use crate::view::LeaderView;
 /// A request to start an election, because a quorum considers `leader` dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ElectionRequest {
+    /// The leader that is considered dead.
     pub leader: RaftId,
+    /// That leader's name, for the log.
     pub leader_name: NodeName,
+    /// The dead leader's term, not that of the new election.
     pub term: Term,
 }
 
@@ -85,6 +88,7 @@ pub enum Liveness {
     /// There is no known leader, or this node is the leader.
     #[default]
     NoLeader,
+    /// The detector has no sign that the leader has failed.
     Alive,
     /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
     /// declare the leader dead.
@@ -160,14 +164,21 @@ impl Suspicion {
 
 /// The dependencies of the failure detector.
 pub struct DetectorContext {
+    /// The lower bounds of the detector's [`Timeouts`].
     pub timings: Timings,
+    /// The connections for probes, keepalives and suspicion polls.
     pub links: LinkPool,
+    /// Tells the detector which leader to watch.
     pub views: watch::Receiver<Arc<LeaderView>>,
+    /// When Raft last heard from the leader.
     pub contact: LastContact,
+    /// Where the detector publishes the leader's liveness.
     pub suspicion: Suspicion,
-    // If the channel is full, the election request is dropped. The detector repeats it while the
-    // leader stays dead.
+    /// Takes the election requests. If the channel is full, a request is dropped. The detector
+    /// repeats it while the leader stays dead.
     pub campaigns: mpsc::Sender<ElectionRequest>,
+    /// Gets an event for each failed attempt to reach the leader.
     pub events: EventBus,
+    /// The node's metrics, which the detector updates.
     pub metrics: Arc<Metrics>,
 }

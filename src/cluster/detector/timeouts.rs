@@ -17,16 +17,22 @@ const STAGGER_RTOS: u32 = 2;
 /// A candidate needs a round trip for its votes, or three if it must connect first.
 const CAMPAIGN_RTOS: u32 = 4;
 
-/// The timeouts for one state of the network. [`Timings`] describes each.
+/// The timeouts for one state of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
+    /// The time between two keepalives of the leader.
     pub keepalive_interval: Duration,
+    /// The time between two probes of a follower, once keepalives stop.
     pub probe_interval: Duration,
+    /// How long one probe waits for its response.
     pub probe_timeout: Duration,
     /// About how long a leader may be silent before it is declared dead.
     pub silence_max: Duration,
+    /// How long a polled voter may delay its response while it probes the leader.
     pub evidence_wait: Duration,
+    /// How long a candidate delays its election for each candidate that ranks above it.
     pub stagger: Duration,
+    /// The minimum time between two elections that one node's detector starts.
     pub campaign_spacing: Duration,
 }
 

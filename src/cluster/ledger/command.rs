@@ -16,34 +16,66 @@ use crate::watermark_key::WatermarkKey;
 pub enum Command {
     /// Add a record, unless its id already exists.
     #[display("put {}", record.id)]
-    Put { record: Record },
+    Put {
+        /// The record, whose id makes a retry harmless.
+        record: Record,
+    },
     /// Add a record from a backup, unless that would change whom a copy traces to.
     #[display("restore {}", record.id)]
-    Restore { record: Record },
+    Restore {
+        /// The record as the backup has it.
+        record: Record,
+    },
     /// Delete all test records of a run.
     #[display("end the test run {run}")]
-    EndTestRun { run: RecordId },
-    /// Change the entry of `name` in the membership table, if it is still `expected`.
+    EndTestRun {
+        /// The id that the records have in `test_run`.
+        run: RecordId,
+    },
+    /// Change one entry of the membership table.
     #[display("change the membership of {name}")]
-    ChangeMembership { name: NodeName, expected: Option<Membership>, change: Change },
-    /// Raise the cluster's data format to `version`, and begin the membership table. An older build
-    /// cannot read this entry.
+    ChangeMembership {
+        /// The node whose entry changes.
+        name: NodeName,
+        /// The command has no effect unless the entry is still this. `None` means no entry.
+        expected: Option<Membership>,
+        /// The transition. It has no effect if the table does not allow it.
+        change: Change,
+    },
+    /// Raise the cluster's data format, and begin the membership table. An older build cannot read
+    /// this entry.
     #[display("raise the format to {version}")]
-    RaiseFormat { version: u32, members: MembershipTable },
+    RaiseFormat {
+        /// The newest format that all members read.
+        version: u32,
+        /// The table as the leader had it when it proposed this entry.
+        members: MembershipTable,
+    },
     /// Has no effect. A log that began in format 3 may have this before its [`Self::RaiseFormat`]. The
     /// fields are kept for followers of version 0.4.0.
     #[display("assign a Raft id")]
     Assign(serde_json::Map<String, serde_json::Value>),
     /// Like [`Self::Assign`].
     #[display("retire member {raft_id}")]
-    Retire { raft_id: RaftId },
+    Retire {
+        /// The member that left the cluster.
+        raft_id: RaftId,
+    },
     /// Add a watermark key for tracing. It becomes the active key only if the ledger has no other.
     #[display("add a watermark key")]
-    AddWatermarkKey { key: WatermarkKey },
-    /// Make a new key the active one, if the active key is `replaces`. `None` stands for a ledger
-    /// without keys. The comparison makes retries and races harmless.
+    AddWatermarkKey {
+        /// The key to add.
+        key: WatermarkKey,
+    },
+    /// Make a new key the active one, if the active key is `replaces`. The comparison makes retries
+    /// and races harmless.
     #[display("rotate the watermark key")]
-    RotateWatermarkKey { key: WatermarkKey, replaces: Option<KeyId> },
+    RotateWatermarkKey {
+        /// The key for new copies.
+        key: WatermarkKey,
+        /// The key that must be active now. `None` stands for a ledger without keys.
+        replaces: Option<KeyId>,
+    },
 }
 
 impl Command {
@@ -69,15 +101,19 @@ pub enum Outcome {
     Empty,
     /// The stored record with the submitted id.
     Put {
+        /// The earlier record if `replayed` is true, and otherwise the submitted one.
         record: Record,
         /// True if the ledger already had a record with this id.
         replayed: bool,
     },
+    /// The result of [`Command::Restore`].
     Restored {
         /// The record's id in the ledger. Meaningless after a conflict.
         id: RecordId,
+        /// Whether the ledger has added the record.
         status: RestoreStatus,
     },
+    /// The result of [`Command::EndTestRun`].
     TestRunEnded {
         /// The number of deleted records.
         records: u64,
@@ -90,6 +126,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreStatus {
+    /// The ledger lacked the record, and now has it.
     Added,
     /// The ledger already has the record.
     Present,

@@ -132,6 +132,7 @@ fn identity(record: &Record) -> Option<u64> {
 pub struct NearImage {
     /// The position of its first record: see [`Ledger::at`].
     pub position: u64,
+    /// What the `distance` function of [`ImageIndex::near`] returned for its hash.
     pub distance: u32,
     /// False for the cover of an embed.
     pub is_marked: bool,

@@ -33,7 +33,9 @@ pub enum Membership {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         invitation: Option<InvitationTerms>,
     },
+    /// A node has the name, and belongs to the cluster.
     Active {
+        /// That node's id. A node that replaces it gets a higher one.
         raft_id: RaftId,
         /// The data directory that asked for the id. `None` for a founder.
         instance: Option<InstanceUuid>,
@@ -89,11 +91,15 @@ pub enum Change {
     /// Lets a node with the name join. This ends an earlier invitation. An active node stays active
     /// until another one uses the invitation.
     Invite {
+        /// `None` if the node must already know the cluster secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         invitation: Option<InvitationTerms>,
     },
     /// Gives the name and a new Raft id to a data directory. This replaces an active node.
-    Join { instance: InstanceUuid },
+    Join {
+        /// The id of the data directory that joins.
+        instance: InstanceUuid,
+    },
     /// The log of an upgraded cluster may still have `leave`.
     #[serde(alias = "leave")]
     Remove,
@@ -101,6 +107,7 @@ pub enum Change {
 
 /// Why the table does not allow a [`Change`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ChangeError {
     #[error("{0} is not a member of this cluster, and is not invited; see stegcluster status")]
     Unknown(NodeName),
@@ -119,7 +126,9 @@ pub enum IdStatus {
     /// This replica of the table is older than the id.
     #[default]
     Unknown,
+    /// The node with this id has the name.
     Active,
+    /// No node has the name any more.
     Removed,
     /// Another data directory has taken the name.
     Replaced,

@@ -35,13 +35,19 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts of a node that its membership concerns.
 pub struct Reporter {
+    /// Has this node's name, and the configured nodes that also get the reports.
     pub config: Arc<ServeConfig>,
     /// The id of this node's data directory.
     pub instance: InstanceUuid,
+    /// This node's running Raft instance.
     pub consensus: Consensus,
+    /// Knows which members have lost their data. They get no report.
     pub members: Members,
+    /// Tells whether this node has a quorum.
     pub state: StateChannel,
+    /// Gets a warning while another node refuses this one.
     pub warnings: Warnings,
+    /// Gets an event when this node has joined.
     pub events: EventBus,
 }
 

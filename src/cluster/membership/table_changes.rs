@@ -26,6 +26,7 @@ const FORMAT_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// Why a membership change failed.
 #[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum MembersError {
     #[error("this node is not the leader")]
     NotLeader,

@@ -15,76 +15,110 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventKind {
+    /// The reporter has learned of a new leader, or no longer knows one.
     LeaderChanged {
+        /// The new leader, or null if the reporter knows none.
         #[schema(required)]
         leader: Option<NodeName>,
     },
+    /// The reporter sees another node become healthy or unhealthy.
     HealthChanged {
+        /// The node whose health changed. It is never the reporter.
         node: NodeName,
+        /// The node's health after the change.
         healthy: bool,
     },
+    /// The voters or the number of members changed.
     MembershipChanged {
+        /// All members that vote, after the change.
         voters: Vec<NodeName>,
+        /// All members that replicate the log without a vote, after the change.
         learners: Vec<NodeName>,
     },
+    /// The reporter failed to reach the leader.
     Suspected {
+        /// The leader that was not reached.
         leader: NodeName,
+        /// Why the attempt failed, such as `connection refused` or `no response`.
         cause: String,
+        /// The number of the failed attempt, from 1.
         attempt: u32,
     },
+    /// A node starts an election, because a quorum considers the leader dead.
     Campaigning {
+        /// The candidate.
         node: NodeName,
     },
     /// A node granted or denied its vote in the event's term.
     Voted {
         /// The voter.
         node: NodeName,
+        /// The node that asked for the vote.
         candidate: NodeName,
+        /// False if the voter denied its vote.
         granted: bool,
     },
     /// The node is no longer the leader.
     SteppedDown {
+        /// The former leader.
         node: NodeName,
     },
+    /// The reporter has formed a new cluster with the other founders.
     Formed {
+        /// The founders, including the reporter.
         members: Vec<NodeName>,
     },
+    /// A new node has become a voter or a non-voting member.
     Joined {
+        /// The new member, which reports this itself.
         node: NodeName,
     },
     /// The node is no longer a member.
     Removed {
+        /// The former member.
         node: NodeName,
     },
-    /// The leader transferred leadership to `to`.
+    /// The leader transferred leadership.
     Transferred {
+        /// The former leader.
         node: NodeName,
+        /// The new leader.
         to: NodeName,
+        /// The reason for the transfer, in words.
         cause: String,
     },
     /// The node's disk or quorum condition changed.
     ConditionChanged {
+        /// The affected node, which reports this itself.
         node: NodeName,
+        /// The new condition.
         condition: String,
     },
     /// The node had no quorum for too long and switched to solo mode.
     SoloStarted {
+        /// The node in solo mode, which reports this itself.
         node: NodeName,
     },
     /// The node regained a quorum.
     SoloEnded {
+        /// The node that left solo mode, which reports this itself.
         node: NodeName,
     },
+    /// An operator has injected a fault.
     Fault {
+        /// The node that has the fault.
         node: NodeName,
+        /// The kind of fault.
         action: String,
     },
     /// An injected fault has ended.
     Restored {
+        /// The node that had the fault.
         node: NodeName,
     },
-    /// The subscriber was too slow and missed this number of events.
+    /// The subscriber was too slow and missed some events.
     Missed {
+        /// How many events were dropped.
         events: u64,
     },
 }
@@ -96,8 +130,10 @@ pub struct Event {
     pub time_ms: u64,
     /// The node that reports the change.
     pub reporter: NodeName,
+    /// The Raft term to which the change belongs.
     #[schema(value_type = u64)]
     pub term: Term,
+    /// What happened.
     #[serde(flatten)]
     pub change: EventKind,
 }
@@ -107,6 +143,7 @@ pub struct Event {
 pub struct SequencedEvent {
     /// Starts at 1 whenever the process starts.
     pub seq: u64,
+    /// The event as clients get it.
     pub event: Event,
 }
 

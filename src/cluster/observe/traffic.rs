@@ -35,7 +35,9 @@ fn is_urgent(kind: RpcKind) -> bool {
 /// What is counted for each kind of request to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RpcEvent {
+    /// A request began, whatever its outcome.
     Sent,
+    /// The peer responded without an error.
     Responded,
     /// The connection was refused, or the peer rejected the request.
     Rejected,

@@ -25,7 +25,9 @@ use crate::view::Member;
 /// The addresses of one node process, each as `HOST:PORT`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
+    /// The address for clients.
     pub http_addr: String,
+    /// The address for peers.
     pub raft_addr: String,
     /// A random number for each start, which tells a node that has moved from a copy of that node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +85,9 @@ impl Location {
 /// What a member says about itself in a peer check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerAnnouncement {
+    /// The id of the member that announces itself.
     pub raft_id: RaftId,
+    /// Where the member believes that it is. Others may reach it at another address.
     #[serde(flatten)]
     pub location: Location,
 }

@@ -152,6 +152,7 @@ pub fn get_checksum(headers: &HeaderMap) -> Option<u32> {
 /// The validated metadata of an incoming message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
+    /// The name that the sender claims.
     pub from: NodeName,
     /// `None` from a node that belongs to no cluster yet.
     pub cluster: Option<ClusterUuid>,
@@ -178,6 +179,7 @@ impl Envelope {
 
 /// Why a message was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum EnvelopeError {
     #[error("this is a Raft port, for peers only; clients use the client port")]
     NotAPeer,

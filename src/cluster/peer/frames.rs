@@ -29,6 +29,7 @@ const COMPRESSION_LEVEL: u32 = 3;
 
 /// Why a frame could not be read.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FrameError {
     #[error("the connection broke: {0}")]
     Disconnected(String),

@@ -45,6 +45,7 @@ pub enum Lane {
     Service,
     /// Heartbeats, peer checks, the second copy of a late request, and whatever else is less urgent.
     Background,
+    /// The failure detector's probes of the leader.
     Probe,
     /// The leader's keepalives. It has no idle connection, so a dial shows whether the leader listens.
     Watch,

@@ -33,6 +33,7 @@ pub const ROUND_TRIPS_PER_REQUEST: u32 = 4;
 
 /// Why a message to another node failed.
 #[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum PeerError {
     /// Nothing listens at the address: the peer has exited or not yet started.
     #[error("{peer} refused the connection")]

@@ -37,6 +37,7 @@ type Handler = Arc<dyn Fn(Envelope, RequestBody) -> ResponseFuture + Send + Sync
 
 /// The unread body of a request.
 pub struct RequestBody {
+    /// The bytes as they arrive. Nothing has checked their size or checksum yet.
     pub incoming: Incoming,
     /// The handler must count what it buffers against this.
     pub share: BudgetShare,
@@ -81,10 +82,12 @@ impl RequestBody {
     }
 }
 
-/// A handler's error response. `reason` is meant for the sender's log.
+/// A handler's error response.
 #[derive(Debug, Clone)]
 pub struct Rejection {
+    /// The error status that the sender gets.
     pub status: StatusCode,
+    /// The body of the response, which is meant for the sender's log.
     pub reason: String,
 }
 
@@ -119,7 +122,9 @@ pub enum Access {
 /// Whether the local membership lists the sender of a request. Other senders get less memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SenderKind {
+    /// The local membership lists the sender.
     Member,
+    /// Any other sender, such as a node that wants to join.
     NonMember,
 }
 

@@ -31,6 +31,7 @@ pub struct StreamSender {
 
 /// The receiving half of a stream.
 pub struct StreamReceiver {
+    /// The link on which the stream was opened.
     pub link: Link,
     kind: RpcKind,
     responses: FrameReader<Incoming>,

@@ -61,6 +61,7 @@ impl VoterStatus {
 
 /// Why a leadership transfer failed. The leader may have changed anyway.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TransferError {
     #[error("this node is not the leader")]
     NotLeader,

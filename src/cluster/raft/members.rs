@@ -31,6 +31,7 @@ pub enum ConfigChange {
     SetNode(Member),
     /// Makes these members the voters. The other members stay as learners.
     SetVoters(BTreeSet<RaftId>),
+    /// Removes a member that is not a voter.
     RemoveLearner(RaftId),
 }
 

@@ -96,6 +96,7 @@ pub enum ProposeError {
 
 /// Why Raft failed to start.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -107,21 +108,31 @@ pub enum StartError {
 
 /// The configuration and dependencies of [`Consensus`].
 pub struct RaftContext {
+    /// This node's Raft id.
     pub me: RaftId,
+    /// The cluster that this node has founded or joined.
     pub cluster: ClusterUuid,
+    /// The `cluster` setting.
     pub cluster_name: String,
     /// The first voters of the cluster; empty for a node that joined later.
     pub founders: Vec<Member>,
     /// The other nodes according to this node's settings. `None` for a node without a Raft port.
     pub contacts: Option<Vec<Contact>>,
+    /// The heartbeat interval, the election timeouts and the disk's time limits.
     pub timings: Timings,
+    /// When Raft takes a snapshot, and how much of the log it then keeps.
     pub snapshots: SnapshotConfig,
+    /// The database with Raft's log and the ledger.
     pub store: Arc<dyn Store>,
     /// Writes Raft's log and vote to `store`.
     pub writer: LogWriter,
+    /// The connections to the peers, and the runtime for Raft's tasks.
     pub links: LinkPool,
+    /// Where the peer checks record each member's status.
     pub statuses: PeerStatuses,
+    /// The local failure detector's opinion of the leader.
     pub suspicion: Suspicion,
+    /// The node's metrics, which Raft updates.
     pub metrics: Arc<Metrics>,
     /// The disk that `store` writes to.
     pub disk: Disk,

@@ -26,6 +26,7 @@ use crate::view::Member;
 /// The Raft state on a node's disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftSummary {
+    /// The newer of the saved vote's term and the last log entry's term.
     pub term: Term,
     /// The last log entry.
     pub last_log: LogPosition,

@@ -88,7 +88,12 @@ pub type Chunk = Result<Bytes, io::Error>;
 #[derive(Debug)]
 pub enum SnapshotData {
     /// A point-in-time export of the ledger, read from the store as it is sent.
-    Outgoing { ledger: mpsc::Receiver<Chunk>, activity: SnapshotActivity },
+    Outgoing {
+        /// The export, chunk by chunk. Dropping this stops the reader.
+        ledger: mpsc::Receiver<Chunk>,
+        /// The sender reports its progress here, which defers new snapshots.
+        activity: SnapshotActivity,
+    },
     /// A received and verified snapshot, staged on disk.
     Received(Box<StagedLedger>),
 }

@@ -19,6 +19,7 @@ pub const TRANSFER: &str = "/raft/transfer";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[display("{name} at {raft_addr}")]
 pub struct MemberNode {
+    /// The name under which the membership table has the node.
     pub name: NodeName,
     /// `HOST:PORT` for clients.
     pub http_addr: String,
@@ -46,14 +47,23 @@ type Runtime = super::sim_runtime::SimRuntime;
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 
+/// The term and the index of a log entry.
 pub type LogId = openraft::LogId<CommittedLeaderId>;
+/// A term, the node that has the vote in it, and whether a quorum has granted that vote.
 pub type Vote = openraft::Vote<LeaderId>;
+/// A log entry: a [`Command`], a configuration, or a new leader's blank entry.
 pub type Entry = openraft::Entry<CommittedLeaderId, openraft::EntryPayload<Command, Membership>>;
+/// The leader's AppendEntries request. Without entries, it is a heartbeat.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+/// A candidate's request for a vote or a pre-vote.
 pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
+/// A [`Membership`] with the id of its log entry.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+/// Raft's configuration: the voters and learners. It is not the ledger's membership table.
 pub type Membership = openraft::Membership<u64, MemberNode>;
+/// The last log entry that a snapshot covers, and the configuration at that entry.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+/// A [`SnapshotMeta`] with the snapshot's contents `D`.
 pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
 
 /// A follower's response to an [`AppendRequest`]. openraft leaves its encoding to the transport.
@@ -63,6 +73,7 @@ pub enum AppendResponse {
     Success,
     /// The follower lacks the entry that precedes the request.
     Conflict,
+    /// The follower has this newer vote, so the sender must step down.
     HigherVote(Vote),
 }
 
@@ -80,7 +91,9 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 /// First line of a snapshot's stream; the ledger follows.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotHeader {
+    /// The vote of the leader that sends the snapshot.
     pub vote: Vote,
+    /// The log position and the configuration of the ledger that follows.
     pub meta: SnapshotMeta,
 }
 

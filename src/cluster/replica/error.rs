@@ -17,6 +17,7 @@ use crate::store::StoreError;
 
 /// Why a node failed to start or had to exit.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NodeError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),

@@ -54,21 +54,35 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The consensus part of a node. Clones share their state.
 #[derive(Clone)]
 pub struct Replica {
+    /// The settings with which the node started.
     pub config: Arc<ServeConfig>,
+    /// The runtime for consensus tasks, which must never block.
     pub rt: RaftRt,
+    /// The connections to the peers.
     pub links: LinkPool,
+    /// What each peer has last reported about itself.
     pub statuses: PeerStatuses,
+    /// Empty until the node has a cluster and Raft has started.
     pub consensus: ConsensusCell,
+    /// Changes the membership while this node leads.
     pub members: Members,
+    /// Raft publishes the leader and the members here. Until it starts, the view is the default.
     pub views: watch::Sender<Arc<LeaderView>>,
+    /// The node's state, which decides what it does with a write.
     pub state: StateChannel,
+    /// The local failure detector's opinion of the leader.
     pub suspicion: Suspicion,
+    /// The node's own condition, such as a stuck disk or a lost quorum.
     pub health: Health,
     /// The state of the store's disk.
     pub disk: Disk,
+    /// The counters and gauges that the node exports.
     pub metrics: Arc<Metrics>,
+    /// Broadcasts this node's events to subscribers.
     pub events: EventBus,
+    /// The node's current warnings for the operator.
     pub warnings: Warnings,
+    /// Forms or joins a cluster, and responds to other nodes that do so.
     pub bootstrap: Bootstrap,
     contact: LastContact,
     submitter: Submitter,
@@ -81,7 +95,9 @@ pub struct Replica {
 /// healthy, accepts every peer, and does no image work.
 #[derive(Default)]
 pub struct NodeContext {
+    /// The disk to which the store reports its errors.
     pub disk: Disk,
+    /// How the node authenticates its peers.
     pub trust: PeerAuth,
     /// The server keeps this up to date.
     pub codec_backlog: CodecBacklog,

@@ -31,6 +31,7 @@ pub struct Disk {
 /// How much free space the disk has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FreeSpace {
+    /// The disk is not low on space, or has not been checked yet.
     #[default]
     Enough,
     /// Less than [`DISK_LOW_BYTES`] are free. A leader should transfer leadership.

@@ -25,6 +25,7 @@ pub type Result<T> = std::result::Result<T, StoreError>;
 
 /// Why the store failed.
 #[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StoreError {
     #[error("the disk failed: {0}")]
     Io(String),
@@ -105,19 +106,29 @@ impl Column {
 /// A change to one key, or to a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOp {
+    /// Sets the value of one key.
     Put {
+        /// The key space of `key`.
         column: Column,
+        /// The key, which need not exist yet.
         key: Vec<u8>,
+        /// Replaces any earlier value.
         value: Vec<u8>,
     },
+    /// Deletes one key.
     Delete {
+        /// The key space of `key`.
         column: Column,
+        /// The key, which need not exist.
         key: Vec<u8>,
     },
-    /// Deletes `from..to`.
+    /// Deletes all keys in a range.
     DeleteRange {
+        /// The key space of the range.
         column: Column,
+        /// The start of the range, inclusive.
         from: Vec<u8>,
+        /// The end of the range, exclusive.
         to: Vec<u8>,
     },
 }

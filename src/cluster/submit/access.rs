@@ -54,8 +54,11 @@ pub trait LedgerAccess: Send + Sync + 'static {
 /// The [`LedgerAccess`] of a real node. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterLedger {
+    /// Sends writes and read barriers to the leader.
     pub submitter: Submitter,
+    /// Makes requests fail at once in solo mode, or after the disk has failed.
     pub state: StateChannel,
+    /// Read directly in solo mode, when Raft may not have started.
     pub store: Arc<dyn Store>,
 }
 

@@ -45,6 +45,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(16);
 /// A record was not acknowledged, or a read could not be made linearizable.
 /// The outcome of a submitted record is unknown: a retry under the same id is safe.
 #[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SubmitError {
     #[error("this node does not belong to a cluster yet")]
     NotReady,

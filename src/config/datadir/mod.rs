@@ -74,6 +74,7 @@ type Result<T> = std::result::Result<T, DataDirError>;
 
 /// Why a data directory cannot be used. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DataDirError {
     #[error(
         "data directory {} is in use by process {pid}; stop it, or resume it with `fg` if it is suspended",
@@ -172,7 +173,9 @@ fn hint(cause: &io::Error) -> &'static str {
 /// A node's persistent identity, stored as JSON so that operators can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
+    /// The directory's data format. A version that does not support it refuses the directory.
     pub format: u32,
+    /// The node that owns the directory. No other node may start with it.
     pub node: NodeName,
     /// Identifies this data directory. A node whose disk was wiped gets a new value.
     pub instance: InstanceUuid,

@@ -13,6 +13,7 @@ use crate::advice::with_remedy;
 
 /// One request to one server failed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ClientError {
     /// There was no connection, so the server has not seen the request.
     #[error("{server}: {cause}")]
@@ -47,6 +48,7 @@ pub enum ClientError {
 
 /// Why there was no connection or no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TransportError {
     #[error("connection refused")]
     Refused,
@@ -267,6 +269,7 @@ pub struct RetryError {
     pub last: ClientError,
     /// Number of requests sent, including the last.
     pub attempts: u32,
+    /// Time since the first attempt began, including the backoffs.
     pub elapsed: Duration,
     /// True if any attempt may have been executed. A retry with the same id is safe; a retry
     /// with a new id may store the record twice.

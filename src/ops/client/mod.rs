@@ -97,11 +97,13 @@ impl Default for RetryPolicy {
 /// A successful response, with retry statistics.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Response<T> {
+    /// The decoded body.
     pub value: T,
     /// The server's index in [`Servers`].
     pub server_index: usize,
     /// Number of attempts, including the successful one.
     pub attempts: u32,
+    /// Time since the first attempt began, including the backoffs.
     pub elapsed: Duration,
     /// The size of the bodies of the successful request and of its response.
     pub bytes: usize,
@@ -117,9 +119,11 @@ pub type ClientResult<T> = Result<T, ClientError>;
 /// The parameters of an embed request.
 #[derive(Clone, Copy, Default)]
 pub struct EmbedRequest<'a> {
+    /// The bytes to hide.
     pub secret: &'a [u8],
     /// The cover image file, or `None` for the default cover.
     pub cover: Option<&'a [u8]>,
+    /// Encrypts the secret. `None` embeds it unencrypted.
     pub passphrase: Option<&'a str>,
     /// The embedding method, or `None` to let the node choose.
     pub method: Option<Method>,
@@ -130,9 +134,13 @@ pub struct EmbedRequest<'a> {
 pub struct MarkRequest<'a> {
     /// The file of the original.
     pub image: &'a [u8],
+    /// Whom the ledger names for this copy.
     pub recipient: &'a Recipient,
+    /// The image's name in the ledger, or `None` to record no title.
     pub title: Option<&'a Title>,
+    /// The file format of the copy.
     pub format: CopyFormat,
+    /// The colour that fills transparent areas, or `None` to keep them.
     pub background: Option<Background>,
     /// The metadata to keep, or `None` for the default.
     pub metadata: Option<Metadata>,

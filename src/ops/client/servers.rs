@@ -27,6 +27,7 @@ const SYN_RETRANSMISSION: Duration = Duration::from_secs(1);
 
 /// An invalid server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ParseServerError {
     #[error("{0:?} is not a server; write HOST, HOST:PORT, https://HOST:PORT or http://HOST:PORT")]
     Malformed(String),
@@ -167,7 +168,9 @@ impl FromStr for Server {
 /// A node on this host that accepts this user's admin requests, and forwards them to its peers.
 #[derive(Debug, Clone)]
 pub struct AdminRelay {
+    /// The name of the node that forwards.
     pub node: NodeName,
+    /// Where this host reaches that node.
     pub server: Server,
     /// The node's local admin token, which is never sent to another server.
     token: Arc<Mutex<Token>>,

@@ -91,7 +91,9 @@ impl Drop for StopGuard {
 /// Ctrl-C state: the first press requests a graceful stop, and the second forces it.
 #[derive(Debug, Clone, Default)]
 pub struct Interrupt {
+    /// Triggered by the first press.
     pub graceful: StopSignal,
+    /// Triggered by the second press.
     pub forced: StopSignal,
 }
 

@@ -22,57 +22,91 @@ use crate::health::{Health, have_diverged};
 pub enum Diagnosis<'a> {
     /// A text that other commands show too, with the cause and its remedy.
     Shared(String),
+    /// The nodes that respond have different cluster UUIDs.
     DifferentClusters,
+    /// A node's data directory belongs to another cluster, whose nodes all ran on one machine.
     LeftoverCluster,
+    /// A fault from `/admin/faults` is still in effect.
     InjectedFault {
+        /// The first running node that has a fault.
         node: &'a NodeName,
+        /// Its faults. Never empty.
         faults: &'a [FaultAction],
     },
     /// A node says what keeps it from working with the others.
     Obstacle {
+        /// The node that reports the obstacle.
         node: &'a NodeName,
+        /// The node's warning.
         text: &'a str,
     },
+    /// Two ledgers have the same length, but different hashes.
     DivergedLedgers,
+    /// Two nodes lead in the same term.
     TwoLeaders,
+    /// A node without data has tried to join in this member's name.
     LostData(&'a NodeName),
+    /// A node has a problem with its disk, its Raft runtime or its replication.
     Unhealthy {
+        /// The first node with such a problem.
         node: &'a NodeName,
+        /// The problem. Never `Healthy`.
         condition: NodeCondition,
     },
+    /// Something responds at this member's address, but not as that member.
     Foreign(&'a NodeStatus),
+    /// These nodes accept connections, but do not respond.
     Frozen(Vec<&'a NodeName>),
-    /// `ports` are those to open. The nodes in `stopped` are down as well.
+    /// Some nodes run, but no other node reaches their Raft ports.
     Blocked {
+        /// The nodes that run, but are not reached.
         nodes: Vec<&'a NodeName>,
+        /// The TCP ports to open in their firewalls.
         ports: Vec<u16>,
+        /// Other nodes, which are down. May be empty.
         stopped: Vec<&'a NodeName>,
     },
+    /// Nothing listens on the ports of some nodes.
     Stopped {
+        /// The nodes that are down.
         nodes: Vec<&'a NodeName>,
+        /// What helps if they never come back.
         loss: Loss,
     },
+    /// Some nodes are silent on both ports, so it is unknown whether they run.
     Silent {
+        /// The nodes that are silent.
         nodes: Vec<&'a NodeName>,
+        /// What helps if they never come back.
         loss: Loss,
     },
+    /// One node cannot reach another, although both run.
     BrokenLink {
+        /// The node whose requests fail.
         from: &'a NodeName,
+        /// The node that it cannot reach.
         to: &'a NodeStatus,
     },
+    /// The nodes reach each other, but have no working leader.
     NoLeader,
+    /// This node is still catching up with the leader.
     CatchingUp(&'a NodeName),
     /// The cluster is degraded, and no node has a known fault.
     Settling,
-    /// The first of the nodes' warnings, and the number of further ones.
+    /// The cluster is healthy, but its nodes have warnings.
     Warning {
+        /// The first warning.
         text: &'a str,
+        /// The number of further warnings.
         others: usize,
     },
+    /// The nodes run these different versions.
     MixedVersions(Vec<&'a str>),
+    /// This node is invited, and has not joined.
     Invited(&'a NodeName),
     /// This host gets no status from a member that the other nodes reach.
     ClientPortClosed(&'a NodeStatus),
+    /// The error of a server that the user has named, and that is no member.
     StrayServer(String),
     /// Members were not asked. This has the value for `--servers`.
     NeedsToken(&'a str),

@@ -58,6 +58,7 @@ pub enum Absence {
 /// Everything that a diagnosis is made from.
 #[derive(Debug)]
 pub struct Observations {
+    /// The cluster's health, and the merged status of its nodes.
     pub report: HealthReport,
     /// If no trusted node has sent a status: why not, and what to do.
     pub no_source: Option<String>,

@@ -10,10 +10,15 @@ use serde::Serialize;
 #[display("{}", self.as_str())]
 #[serde(rename_all = "lowercase")]
 pub enum FaultKind {
+    /// The process exits without a warning.
     Crash,
+    /// The process shuts down gracefully, and first transfers leadership.
     Term,
+    /// The process is suspended, as if its machine slept.
     Freeze,
+    /// The leader's traffic with its peers is dropped.
     Isolate,
+    /// The leader transfers leadership, and keeps running.
     Transfer,
 }
 

@@ -50,16 +50,28 @@ pub enum ClientRole {
 #[serde(tag = "outcome", rename_all = "lowercase")]
 pub enum OpResult {
     /// An acknowledged write.
-    Ok { digest: Digest },
+    Ok {
+        /// The `stego_sha256` that the record must have.
+        digest: Digest,
+    },
     /// An embed that a node in solo mode served without acknowledging a record.
     #[serde(rename = "no_record")]
     NoRecord,
-    /// A successful read. `digest` is `None` if the record does not exist.
-    Found { digest: Option<Digest> },
+    /// A successful read.
+    Found {
+        /// The record's `stego_sha256`, or `None` if the record does not exist.
+        digest: Option<Digest>,
+    },
     /// A write that definitely had no effect, or any failed read.
-    Failed { cause: String },
+    Failed {
+        /// The error message.
+        cause: String,
+    },
     /// The client does not know whether the operation took effect.
-    Unknown { cause: String },
+    Unknown {
+        /// The error message.
+        cause: String,
+    },
 }
 
 impl OpResult {
@@ -71,18 +83,23 @@ impl OpResult {
 /// One operation of one client.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Operation {
+    /// Which kind of client sent the request.
     pub role: ClientRole,
     /// Index of the server that got the last attempt, if that is known.
     pub server: Option<usize>,
+    /// What the client asked for.
     pub kind: OpKind,
+    /// The record that was written or read.
     pub id: RecordId,
     /// Time since the start of the drill, serialized in microseconds.
     #[serde(rename = "invoked_us", serialize_with = "micros")]
     pub invoked: Duration,
+    /// When the client had the result, on the same clock as `invoked`.
     #[serde(rename = "completed_us", serialize_with = "micros")]
     pub completed: Duration,
     /// Number of requests sent.
     pub attempts: u32,
+    /// How the operation ended.
     #[serde(flatten)]
     pub result: OpResult,
 }

@@ -27,12 +27,15 @@ const JITTER_MS: u64 = 120;
 /// The result of one fault.
 #[derive(Debug)]
 pub struct IterationOutcome {
+    /// The fault and its measured effects.
     pub report: IterationReport,
+    /// Anything but `Complete` ends the drill.
     pub recovery: Recovery,
 }
 
 /// How far the cluster has recovered from a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Recovery {
     #[display("no new leader was elected in time")]
     NoLeader,

@@ -37,6 +37,7 @@ use crate::load::{self, LoadError};
 
 /// The drill could not run. Safety violations appear in the report instead.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DrillError {
     #[error(transparent)]
     Load(#[from] LoadError),
@@ -61,6 +62,7 @@ pub struct ProgressHooks<'a> {
 /// The result of a finished drill: the report, and the data behind it.
 #[derive(Debug)]
 pub struct DrillRun {
+    /// The times and the results of the checks.
     pub report: DrillReport,
     /// The operations of all clients, in completion order.
     pub operations: Vec<Operation>,

@@ -13,6 +13,7 @@ pub struct DrillPlan {
     /// The run for all records of the drill. The caller renews and ends it.
     #[serde(skip)]
     pub test_run: TestRun,
+    /// How many faults to inject in total.
     pub iterations: u32,
     /// The faults to inject, in turn. There must be at least one.
     pub faults: Vec<FaultKind>,

@@ -13,7 +13,9 @@ use crate::load::series::TimeBucket;
 /// Timing statistics for one kind of fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct FaultSummary {
+    /// How often this fault was injected.
     pub iterations: usize,
+    /// The percentiles of each time, over those iterations.
     #[serde(flatten)]
     pub times: TimingStats,
 }
@@ -21,6 +23,7 @@ pub struct FaultSummary {
 /// Statistics and checker results for the whole drill.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct DrillSummary {
+    /// The percentiles of each time, over all iterations.
     #[serde(flatten)]
     pub times: TimingStats,
     /// Statistics per fault, keyed by [`IterationReport::fault`].
@@ -30,7 +33,9 @@ pub struct DrillSummary {
     pub counts: RequestCounts,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
+    /// Acknowledged records that are missing on at least one node.
     pub lost: u64,
+    /// Records that a node lists twice, or that have conflicting digests.
     pub duplicated: u64,
     /// True only if there were reads, and the history of every record is linearizable.
     pub linearizable: bool,
@@ -67,28 +72,36 @@ pub struct DrillSummary {
 pub struct DrillConfig {
     /// The names of the nodes, in the order of `servers`.
     pub nodes: Vec<String>,
+    /// The URLs of the servers.
     pub servers: Vec<String>,
+    /// The faults, the workload and the timeouts.
     #[serde(flatten)]
     pub plan: DrillPlan,
+    /// Version of the binary that ran the drill.
     pub version: &'static str,
 }
 
 /// The report that `failover-drill --json` writes.
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillReport {
+    /// The version of this report's format.
     pub schema: u32,
     /// When the drill began, in milliseconds since the Unix epoch. Times in seconds count from here.
     pub started_unix_ms: u64,
+    /// One for each injected fault, in order.
     pub iterations: Vec<IterationReport>,
     /// The writes of the load over time. Without load, these are the drill's own writes after each fault.
     pub timeline: Vec<TimeBucket>,
+    /// The statistics and the results of the checks.
     pub summary: DrillSummary,
+    /// The settings that the drill ran with.
     pub config: DrillConfig,
 }
 
 /// The result of a drill. Of several that apply, the last one counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
+    /// The drill ran to its end, and found no safety violation.
     Passed,
     /// Ctrl-C ended the drill early.
     Interrupted,

@@ -9,26 +9,35 @@ use crate::measurement::{Measurement, TIMES};
 /// One fault and its effects.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct IterationReport {
+    /// The fault's name in `--faults`.
     pub fault: &'static str,
     /// When the fault began, in seconds since the start of the drill.
     pub t_s: f64,
+    /// The name of the node that the fault hit.
     pub old_leader: String,
     /// `None` if no leader was elected in time.
     pub new_leader: Option<String>,
+    /// The term of the new leader, or of the old one if there is none.
     pub term: u64,
+    /// The timeline of the failover, if the nodes' histories have it.
     #[serde(flatten)]
     pub measurement: Measurement,
+    /// The load's writes that succeeded during this fault and its recovery.
     pub ok: u64,
     /// Includes the writes of unknown outcome.
     pub failed: u64,
+    /// The failed writes that may have taken effect.
     pub unknown: u64,
 }
 
 /// Nearest-rank percentiles. `None` if there are no samples.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Quantiles {
+    /// The median.
     pub p50: Option<f64>,
+    /// The 99th percentile. Equals `max` with fewer than 100 samples.
     pub p99: Option<f64>,
+    /// The largest sample.
     pub max: Option<f64>,
 }
 

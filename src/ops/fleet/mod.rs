@@ -35,6 +35,7 @@ pub const NODES_MAX: usize = 9;
 
 /// Local nodes could not be started, or did not reach the expected state.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FleetError {
     #[error("{requested} local nodes: 1 to {max} can be started")]
     Size { requested: usize, max: usize },
@@ -62,8 +63,11 @@ pub enum FleetKind {
     /// One benchmark or drill. The nodes have random ports, and other commands do not find them.
     Private,
     /// `serve --local`. Each node has a supervisor, and the default ports if those are free. Other
-    /// commands find the nodes. Their data is in `data_dir`, or else temporary.
-    Shared { data_dir: Option<PathBuf> },
+    /// commands find the nodes.
+    Shared {
+        /// Where the nodes keep their data, or `None` for a temporary directory.
+        data_dir: Option<PathBuf>,
+    },
 }
 
 /// The settings of a fleet.
@@ -71,6 +75,7 @@ pub enum FleetKind {
 pub struct FleetConfig {
     /// Number of nodes, 1 to [`NODES_MAX`].
     pub nodes: usize,
+    /// Decides the nodes' ports, and whether other commands find the nodes.
     pub kind: FleetKind,
     /// The `stegcluster` binary to run. Defaults to the current executable.
     pub binary: Option<PathBuf>,

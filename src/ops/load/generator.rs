@@ -27,9 +27,13 @@ const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 
 /// What the clients send, and when.
 pub struct LoadPlan {
+    /// The kind of request that every client sends.
     pub mode: LoadMode,
+    /// The number of concurrent clients. Each has a thread.
     pub clients: usize,
+    /// When requests are due, and when the load ends.
     pub pacing: Pacing,
+    /// What the embeds contain.
     pub data: TestData,
 }
 
@@ -41,6 +45,7 @@ pub enum Pacing {
     Closed {
         /// For each client.
         requests_max: Option<u64>,
+        /// No request begins later than this after the start.
         duration_max: Option<Duration>,
         /// The least time from one request of a client to its next.
         interval: Duration,
@@ -49,11 +54,17 @@ pub enum Pacing {
     ///
     /// Latency counts from when a request was due, as in `wrk2`. This avoids coordinated omission, which
     /// hides a server's stalls from the percentiles (G. Tene, "How NOT to Measure Latency", 2013).
-    Open { rate_rps: f64, duration: Duration },
+    Open {
+        /// Requests per second, of all clients together.
+        rate_rps: f64,
+        /// The length of the schedule.
+        duration: Duration,
+    },
 }
 
 /// Why a load could not start.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum LoadError {
     #[error("no stego image to extract from: {0}")]
     Preparation(#[source] Box<RetryError>),

@@ -17,13 +17,21 @@ pub struct LatencyHistogram {
 /// Percentiles in milliseconds. `None` if nothing was recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Percentiles {
+    /// The arithmetic mean.
     pub mean: Option<f64>,
+    /// The median.
     pub p50: Option<f64>,
+    /// The 90th percentile.
     pub p90: Option<f64>,
+    /// The 95th percentile.
     pub p95: Option<f64>,
+    /// The 99th percentile.
     pub p99: Option<f64>,
+    /// The 99.9th percentile.
     pub p999: Option<f64>,
+    /// The 99.99th percentile.
     pub p9999: Option<f64>,
+    /// The largest sample, at the histogram's precision.
     pub max: Option<f64>,
 }
 

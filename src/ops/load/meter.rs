@@ -27,8 +27,11 @@ const SLICE_REQUESTS_MIN: u64 = 3;
 /// Counts for one server.
 #[derive(Debug, Clone)]
 pub struct ServerStats {
+    /// Requests that succeeded on this server.
     pub ok: u64,
+    /// Failed requests whose last attempt went to this server.
     pub failed: u64,
+    /// Time from when a successful request was due until its response.
     pub latency: LatencyHistogram,
 }
 
@@ -41,11 +44,13 @@ impl Default for ServerStats {
 /// Numbers of finished requests, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct RequestCounts {
+    /// Requests that succeeded, possibly after retries.
     pub ok: u64,
     /// Successful embeds of which a node in solo mode made no record. They also count as `ok`.
     pub no_record: u64,
     /// Includes requests of unknown outcome.
     pub failed: u64,
+    /// Failed requests that may have taken effect.
     pub unknown: u64,
     /// Requests that needed more than one attempt.
     pub retried: u64,
@@ -68,7 +73,9 @@ impl RequestCounts {
 /// The statistics of a load so far.
 #[derive(Debug, Clone)]
 pub struct LoadStats {
+    /// When measurement started.
     pub started: Instant,
+    /// The finished requests of all clients.
     pub counts: RequestCounts,
     /// The size of the bodies of the successful requests and of their responses.
     pub bytes: u64,
@@ -80,6 +87,7 @@ pub struct LoadStats {
     pub send_delay: LatencyHistogram,
     /// Statistics keyed by server index.
     pub per_server: BTreeMap<usize, ServerStats>,
+    /// One bucket for each second, for at most one day.
     pub seconds: TimeSeries,
     /// One series for each of `SLICE_MS`.
     slices: [TimeSeries; SLICE_MS.len()],
@@ -93,7 +101,9 @@ pub struct LoadStats {
 /// A progress snapshot of a running load test.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LiveStats {
+    /// Requests that have succeeded since the load began.
     pub ok: u64,
+    /// Requests that have failed since the load began, including those of unknown outcome.
     pub failed: u64,
     /// The last complete second, whose success count is the current throughput.
     pub last: Option<TimeBucket>,

@@ -24,7 +24,9 @@ const CHANGES_MAX: usize = 1000;
 pub struct LeaderChange {
     /// When the monitor first observed the new leader.
     pub seen: Instant,
+    /// The new leader's name.
     pub leader: String,
+    /// The term in which it leads.
     pub term: u64,
     /// The term of the leader before it.
     old_term: u64,
@@ -37,6 +39,7 @@ pub struct LeaderChange {
 pub struct NodeLoss {
     /// When the first request without a response was sent.
     pub at: Instant,
+    /// The node's name.
     pub node: String,
 }
 
@@ -56,6 +59,7 @@ pub struct LeaderMonitor {
     names: Vec<Option<String>>,
     /// The address at which the cluster lists each server, by its index.
     addresses: BTreeMap<usize, String>,
+    /// The term in the first status. `None` until a server has responded.
     pub first_term: Option<u64>,
     last_term: Option<u64>,
     leader_term: Option<u64>,
@@ -65,6 +69,7 @@ pub struct LeaderMonitor {
     liveness: Vec<Liveness>,
     /// At most `CHANGES_MAX`.
     pub losses: Vec<NodeLoss>,
+    /// Fetches the nodes' histories, and provides the clock of the timelines.
     pub collector: HistoryCollector,
 }
 

@@ -20,48 +20,63 @@ const OVERRUN_S_MAX: f64 = 1.0;
 /// The report that `bench --json` writes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct BenchReport {
+    /// The version of this report's format.
     pub schema: u32,
     /// Version of the binary.
     pub version: String,
     /// When measurement started, in milliseconds since the Unix epoch.
     pub started_unix_ms: u64,
+    /// The kind of request: `embed`, `extract`, `roundtrip` or `commit`.
     pub mode: String,
     /// The load model, `closed` or `open`. See [`Pacing`].
     pub model: String,
+    /// The number of concurrent clients.
     pub clients: usize,
     /// The target request rate of an open loop.
     pub rate_rps: Option<f64>,
     /// Finished requests.
     pub requests: u64,
+    /// The finished requests, by outcome.
     #[serde(flatten)]
     pub counts: RequestCounts,
     /// Fraction of requests that failed, 0 to 1.
     pub error_rate: f64,
+    /// Time from the start of measurement until the last request ended.
     pub duration_s: f64,
+    /// Successful requests per second.
     pub throughput_rps: f64,
     /// The bodies of the successful requests and of their responses, to and from all nodes.
     pub bytes_per_s: f64,
     /// True if an open loop took much longer than its schedule.
     pub fell_behind: bool,
+    /// Time from when a successful request was due until its response.
     pub latency_ms: Percentiles,
     /// In an open loop: latency from when a request was sent, without the wait for a free client.
     /// Compare this, not `latency_ms`, with the latency of a closed loop.
     pub service_ms: Option<Percentiles>,
     /// In an open loop: time from when a request was due until it was sent.
     pub send_delay_ms: Option<Percentiles>,
+    /// The longest time in which no request of any client succeeded.
     pub max_gap_ms: f64,
+    /// Keyed by the node's name, or by its address if the name is unknown.
     pub per_node: BTreeMap<String, NodeReport>,
     /// Elections during the run. Each new term counts as one election.
     pub elections: u64,
+    /// The new leaders during the run, oldest first.
     pub leader_changes: Vec<LeaderChangeReport>,
+    /// The nodes that stopped responding during the run.
     pub node_losses: Vec<NodeLossReport>,
+    /// One bucket for each second, for at most one day.
     pub timeline: Vec<TimeBucket>,
+    /// The size of the secret in each embed.
     pub secret_bytes: usize,
+    /// The requested embedding method. `None` if the nodes chose it.
     pub method: Option<String>,
     /// True if the run had temporary nodes.
     pub local: bool,
     /// The names of the nodes, in the order of `servers`.
     pub nodes: Vec<String>,
+    /// The URLs to which the load was sent.
     pub servers: Vec<String>,
     /// Where other machines reach `servers`. The load reaches a node on its own machine at 127.0.0.1.
     #[serde(skip)]
@@ -77,8 +92,11 @@ pub struct BenchReport {
 /// Statistics for one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct NodeReport {
+    /// Requests that succeeded on this node.
     pub ok: u64,
+    /// Failed requests whose last attempt went to this node.
     pub failed: u64,
+    /// Time from when a successful request was due until its response.
     pub latency_ms: Percentiles,
 }
 
@@ -93,10 +111,13 @@ impl From<&ServerStats> for NodeReport {
 pub struct LeaderChangeReport {
     /// Seconds since measurement started.
     pub t_s: f64,
+    /// The new leader's name.
     pub leader: String,
+    /// The term in which it leads.
     pub term: u64,
     /// When the fault began that led to this leader, like `t_s`. `None` if the nodes do not know it.
     pub fault_t_s: Option<f64>,
+    /// The timeline of the failover, if the nodes' histories have it.
     #[serde(flatten)]
     pub measurement: Measurement,
 }
@@ -106,6 +127,7 @@ pub struct LeaderChangeReport {
 pub struct NodeLossReport {
     /// Seconds since measurement started.
     pub t_s: f64,
+    /// The node's name.
     pub node: String,
 }
 

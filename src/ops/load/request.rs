@@ -40,7 +40,9 @@ impl FromStr for LoadMode {
 pub struct TestData {
     /// `None` for the node's default cover.
     pub cover: Option<Vec<u8>>,
+    /// What each embed hides.
     pub secret: Secret,
+    /// `None` embeds the secret unencrypted.
     pub passphrase: Option<String>,
     /// `None` lets the node choose.
     pub method: Option<Method>,
@@ -50,8 +52,10 @@ pub struct TestData {
 pub enum Secret {
     /// New random bytes for each request.
     Random {
+        /// The size of each secret.
         bytes: usize,
     },
+    /// The same content for every request.
     File(Vec<u8>),
 }
 
@@ -88,11 +92,15 @@ impl Default for Secret {
 /// One finished request.
 #[derive(Debug)]
 pub struct Sample {
+    /// The request's id, which a write also gives to its record.
     pub id: RecordId,
     /// When the request was due. In a closed loop, when it was sent.
     pub due: Instant,
+    /// When a client began the request.
     pub sent: Instant,
+    /// When the request ended, after any retries.
     pub completed: Instant,
+    /// The result, or why the request failed.
     pub outcome: Outcome,
     /// True if a node in solo mode served the embed, and made no record of it.
     pub no_record: bool,
@@ -113,8 +121,13 @@ pub enum Outcome {
     Committed(Digest),
     /// The image had the right secret.
     Extracted,
-    /// If `is_unknown`, the request may have taken effect.
-    Failed { cause: String, is_unknown: bool },
+    /// The request failed, or returned the wrong secret.
+    Failed {
+        /// The error message.
+        cause: String,
+        /// True if the request may have taken effect.
+        is_unknown: bool,
+    },
 }
 
 impl Sample {

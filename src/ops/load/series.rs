@@ -14,11 +14,17 @@ pub struct TimeBucket {
     /// The last bucket of a run is shorter than the others.
     #[serde(skip)]
     pub length_s: f64,
+    /// Requests that succeeded in this interval.
     pub ok: u64,
+    /// Requests that failed in this interval, including those of unknown outcome.
     pub failed: u64,
+    /// The median latency of the successful requests. `None` if there are none.
     pub p50_ms: Option<f64>,
+    /// The 90th percentile, like `p50_ms`.
     pub p90_ms: Option<f64>,
+    /// The 99th percentile, like `p50_ms`.
     pub p99_ms: Option<f64>,
+    /// The highest latency, like `p50_ms`.
     pub max_ms: Option<f64>,
 }
 

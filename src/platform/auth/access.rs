@@ -33,6 +33,7 @@ const TOKEN_BYTES: usize = 32;
 
 /// The operator's tokens file or the local token cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AccessError {
     #[error("tokens {}: {cause}", path.display())]
     Tokens { path: PathBuf, cause: TokensError },

@@ -44,6 +44,7 @@ fn to_secret(key: u128) -> ClusterSecret {
 /// What the membership table knows about an invitation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvitationTerms {
+    /// With the cluster secret, this gives the invitation's key.
     pub id: InvitationId,
     /// In milliseconds since the Unix epoch.
     pub expires_at_ms: u64,

@@ -56,7 +56,9 @@ pub enum KeyKind {
 /// The key for one handshake.
 #[derive(Debug, Clone)]
 pub struct HandshakeKey {
+    /// What both sides must know for the Noise handshake to succeed.
     pub secret: ClusterSecret,
+    /// Where `secret` comes from, and so what the handshake proves.
     pub kind: KeyKind,
     /// Cancelled when the node no longer accepts this key. The connection must then end.
     pub revoked: CancellationToken,

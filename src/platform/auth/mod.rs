@@ -35,6 +35,7 @@ pub enum PeerAuth {
 
 /// A certificate, key or secret file that cannot be read or used.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum CredentialError {
     #[error("{}: {cause}", file.display())]
     Unreadable { file: PathBuf, cause: std::io::Error },

@@ -16,6 +16,7 @@ use super::{CredentialError, permission_warning};
 pub struct TlsFiles {
     /// The node's certificate, followed by any intermediate certificates.
     pub cert: PathBuf,
+    /// The private key of that certificate.
     pub key: PathBuf,
     /// The CA that commands on this machine trust, if the file exists. The node does not read it.
     pub ca: Option<PathBuf>,

@@ -33,6 +33,7 @@ display_as_json!(Role);
 /// The role and the name of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
+    /// What the token's holder may do. The local token has [`Role::Admin`].
     pub role: Role,
     /// `None` for the local token.
     pub name: Option<TokenName>,
@@ -40,6 +41,7 @@ pub struct Principal {
 
 /// Why a tokens file cannot be used. The messages never contain a token.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TokensError {
     #[error(transparent)]
     Io(#[from] io::Error),

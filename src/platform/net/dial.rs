@@ -41,6 +41,7 @@ pub fn streamed(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) 
 /// Why a connection failed. For the failure detector, `Refused` proves that the host is up and the
 /// process is down, while `Timeout` is inconclusive.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DialError {
     #[error("connection refused")]
     Refused,
@@ -127,6 +128,7 @@ async fn connect_to(
 
 /// An HTTP/1.1 connection to a peer. It closes when it is dropped.
 pub struct Connection {
+    /// Sends requests on this connection, one at a time.
     pub sender: SendRequest<Body>,
     remote: SocketAddr,
 }

@@ -28,6 +28,7 @@ static CACHE: Mutex<BTreeMap<String, watch::Sender<CacheEntry>>> = Mutex::new(BT
 
 /// Why a name has no address.
 #[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DnsError {
     #[error("the DNS lookup of {host} has no response yet; check the name server")]
     Pending { host: String },

@@ -11,20 +11,25 @@ use tokio::sync::watch;
 /// The direction of traffic, as seen from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrafficFlow {
+    /// From a peer to this node.
     In,
+    /// From this node to a peer.
     Out,
 }
 
 /// Identifies a peer: by name on incoming connections, by address on outgoing connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerRef<'a> {
+    /// The name that the peer claims, or that this node expects.
     Name(&'a NodeName),
+    /// The `HOST:PORT` that this node dials.
     RaftAddr(&'a str),
 }
 
 /// One peer whose traffic is dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsolatedPeer {
+    /// Matches the traffic for which the peer's name is known.
     pub name: NodeName,
     /// `HOST:PORT`.
     pub raft_addr: String,

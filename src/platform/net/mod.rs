@@ -162,6 +162,7 @@ pub fn connection_budget() -> usize {
     usize::try_from(files.saturating_sub(RESERVED_FDS) / 2).unwrap_or(usize::MAX)
 }
 
+/// Returns how many connections each port may have. Simulated sockets need no file descriptors.
 #[cfg(feature = "simulation")]
 pub fn connection_budget() -> usize {
     usize::MAX
@@ -221,6 +222,7 @@ pub fn open_for_child(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
+/// Always fails, because a simulation has no child processes.
 #[cfg(feature = "simulation")]
 pub fn open_for_child(_addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Err(io::ErrorKind::Unsupported.into())

@@ -76,6 +76,7 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The addresses and peer identity of an accepted connection.
 #[derive(Debug, Clone)]
 pub struct ConnInfo {
+    /// The remote end of the connection. An IPv4 client never appears as `::ffff:a.b.c.d`.
     pub addr: SocketAddr,
     /// This node's end of the connection.
     pub local: SocketAddr,

@@ -28,8 +28,10 @@ static STDERR: OnceLock<Arc<LogQueue>> = OnceLock::new();
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
+    /// One line for each event, for people. Control characters are escaped.
     #[default]
     Text,
+    /// One JSON object on each line, for log collectors.
     Json,
 }
 

@@ -10,14 +10,19 @@ use crate::clock::Instant;
 /// A request for a vote, with the voter's state at that moment.
 #[derive(Debug, Clone)]
 pub struct VoteEvent {
+    /// The node that was asked. `None` until it has published its first view.
     pub voter: Option<RaftId>,
+    /// The node that asks for the vote.
     pub candidate: RaftId,
+    /// The leader that the voter knew, if any.
     pub leader: Option<RaftId>,
+    /// The voter's term before the request.
     pub term: Term,
     /// The term of the requested vote.
     pub for_term: Term,
     /// The voter's failure detector suspected the leader, or this is a leadership transfer.
     pub lease_waived: bool,
+    /// When the voter handled the request, in simulated time.
     pub requested_at: Instant,
     /// When the voter last heard from the leader.
     pub last_contact: Option<Instant>,
@@ -26,6 +31,7 @@ pub struct VoteEvent {
 /// A log entry that a leader is about to acknowledge to the proposer.
 #[derive(Debug, Clone)]
 pub struct AckEvent {
+    /// The entry's term and index.
     pub at: LogPosition,
     /// The record in the entry, if there is one.
     pub record: Option<RecordId>,

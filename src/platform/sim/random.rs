@@ -9,10 +9,12 @@ use std::ops::RangeInclusive;
 pub struct Rng(u64);
 
 impl Rng {
+    /// Creates a generator. The same seed always gives the same numbers.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -84,6 +84,7 @@ pub enum ExitReason {
 
 /// Why [`serve`] failed.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ServeError {
     /// The default cover of `--cover` cannot be read, or is no image.
     #[error("cover {}: {cause}", file.display())]

@@ -28,6 +28,7 @@ pub struct BackupHeader {
     /// The oldest format that has all fields of the records. So an older release reads the file if
     /// it can, and otherwise says why not.
     pub format: u32,
+    /// What an empty ledger has after it has restored this file.
     pub state: BackupState,
     /// The head of the committed records. The ledger's later backups contain this head.
     pub committed: ChainHead,

@@ -16,6 +16,7 @@ use crate::ledger::export::ExportTrailer;
 
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum BackupError {
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -48,6 +49,7 @@ pub enum BackupError {
 /// The metadata of a verified backup.
 #[derive(Debug)]
 pub struct BackupSummary {
+    /// The file's first line, which was checked against the records.
     pub header: BackupHeader,
     /// A problem that prevents a full restore, although the file may match its ledger: the first
     /// [`BackupError::Duplicate`] or [`BackupError::MissingKey`].

@@ -28,22 +28,28 @@ use crate::rocks::{RequiredFiles, RocksStore};
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
     datadir: DataDir,
+    /// The node's name and cluster, from before the recovery.
     pub identity: Identity,
+    /// The members and the log, as the node has stored them.
     pub summary: RaftSummary,
 }
 
 /// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveryReport {
+    /// The only member of the new cluster.
     pub node: NodeName,
+    /// The new cluster's UUID, which differs from the old one.
     pub cluster: ClusterUuid,
     /// A copy of the directory from before the recovery.
     pub backup: PathBuf,
+    /// The members and the log after the recovery.
     pub summary: RaftSummary,
 }
 
 /// Why a directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum RecoverError {
     #[error("{node} never belonged to a cluster, so it has no ledger; {} may be deleted", dir.display())]
     NoLedger { node: String, dir: PathBuf },

@@ -19,8 +19,8 @@ pub fn config(input: &[u8]) {
     let again = Layer::from_yaml("printed.yaml", &printed)
         .and_then(|file| resolve(&Layers { file, ..Layers::default() }));
     let mut again = again.unwrap_or_else(|error| panic!("{error}:\n{printed}")).config;
-    // This field holds settings as they were written, and the printed file also writes the defaults.
-    // The other fields hold the resolved values, so those are still compared.
+    // This field holds settings as they were written, and the printed file also writes the
+    // defaults. The other fields hold the resolved values, so those are still compared.
     again.restricting_settings.clone_from(&resolved.config.restricting_settings);
     assert_eq!(again, resolved.config, "{printed}");
 }

@@ -75,7 +75,8 @@ pub fn jpeg_luma(file: &[u8]) {
     assert_eq!(luma.raster.len() as u64, pixels);
 }
 
-/// Encodes arbitrary top rows and a tail with our own coder. The PNG must decode to the same samples.
+/// Encodes arbitrary top rows and a tail with our own coder. The PNG must decode to the same
+/// samples.
 pub fn png_tail(input: &[u8]) {
     let Some((&[width, height, kind, count], samples)) = input.split_first_chunk() else {
         return;

@@ -1,4 +1,5 @@
-//! Fuzzes the readers and writers of EXIF, XMP, IPTC and ICC data, and their containers in JPEG and PNG.
+//! Fuzzes the readers and writers of EXIF, XMP, IPTC and ICC data, and their containers in JPEG and
+//! PNG.
 
 use stegcluster_imaging::decode::{ImageFile, is_jpeg};
 use stegcluster_imaging::metadata::{
@@ -37,7 +38,8 @@ const CHUNKS: [(&[u8; 4], &[u8]); 6] = [
 ];
 
 /// Filters arbitrary metadata as `mark` does. The first byte selects its container in a valid
-/// image, and the second how often marked text is repeated. Any other first byte starts a whole file.
+/// image, and the second how often marked text is repeated. Any other first byte starts a whole
+/// file.
 pub fn metadata(input: &[u8]) {
     let Some((&[kind, repeats], content)) = input.split_first_chunk() else { return };
     let kind = usize::from(kind);

@@ -133,8 +133,8 @@ pub struct InviteRequest {
     /// How long the invitation is valid, in milliseconds. At most a week.
     #[schema(minimum = 1, maximum = 604800000)]
     pub valid_ms: u64,
-    /// The SHA-256 of the binary that the new node will expect from `GET /cluster/program`. If this node
-    /// cannot offer that file, it makes no invitation.
+    /// The SHA-256 of the binary that the new node will expect from `GET /cluster/program`. If this
+    /// node cannot offer that file, it makes no invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program_sha256: Option<Digest>,
 }

@@ -74,8 +74,8 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub leader_since_ms: Option<u64>,
-    /// True if writes commit, every member is healthy, and the cluster tolerates as many failures as
-    /// its voters allow.
+    /// True if writes commit, every member is healthy, and the cluster tolerates as many failures
+    /// as its voters allow.
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
@@ -235,8 +235,8 @@ pub struct NodeStatus {
     pub sends_requests: bool,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
-    /// The positions of the newest entries of the node's log, oldest first. An entry is committed if its
-    /// index is at most `commit`.
+    /// The positions of the newest entries of the node's log, oldest first. An entry is committed
+    /// if its index is at most `commit`.
     #[serde(default)]
     pub log_tail: Vec<LogPosition>,
     /// The faults from `/admin/faults` that are in effect on the node.
@@ -246,8 +246,8 @@ pub struct NodeStatus {
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, Direction>)]
     pub cut_links: BTreeMap<NodeName, Direction>,
-    /// If the node has no quorum: which voters denied it a vote or a pre-vote in the present election,
-    /// and why.
+    /// If the node has no quorum: which voters denied it a vote or a pre-vote in the present
+    /// election, and why.
     pub denied: Vec<VoteDenial>,
     /// Only on the leader: milliseconds since a quorum last acknowledged it.
     #[schema(required)]
@@ -257,7 +257,8 @@ pub struct NodeStatus {
     #[schema(required)]
     pub fsync_p99_ms: Option<f64>,
     /// Age in milliseconds of the node's oldest unfinished write to the Raft log, if there is one.
-    /// A leader transfers leadership at 500 ms, and any node exits at 10 s. The preset `wan` doubles both.
+    /// A leader transfers leadership at 500 ms, and any node exits at 10 s. The preset `wan`
+    /// doubles both.
     #[schema(required)]
     pub write_age_ms: Option<f64>,
     /// The node's self-reported health. Null before the first contact.
@@ -293,8 +294,8 @@ pub struct NodeStatus {
     /// The node's wall clock when it made this entry, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub time_ms: Option<u64>,
-    /// How far the node's clock is ahead of the median of all nodes, in milliseconds. Negative if it is
-    /// behind.
+    /// How far the node's clock is ahead of the median of all nodes, in milliseconds. Negative if
+    /// it is behind.
     pub clock_error_ms: i64,
     /// The node's stegcluster version. Empty if unknown.
     pub version: String,
@@ -322,8 +323,8 @@ pub enum NodeCondition {
     #[default]
     #[serde(rename = "healthy")]
     Healthy,
-    /// A disk write exceeded 500 ms, or 1 s with the preset `wan`. If this node is the leader, it transfers
-    /// leadership.
+    /// A disk write exceeded 500 ms, or 1 s with the preset `wan`. If this node is the leader, it
+    /// transfers leadership.
     #[serde(rename = "slow disk")]
     SlowDisk,
     /// A disk write has been pending for twice as long. Requests that
@@ -557,8 +558,8 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
-    /// The shell command that starts the node again. Null if its own supervisor restarts it. Only the node's
-    /// own machine and an admin token get its directory and its flags.
+    /// The shell command that starts the node again. Null if its own supervisor restarts it. Only
+    /// the node's own machine and an admin token get its directory and its flags.
     #[schema(required)]
     pub start_command: Option<String>,
 }

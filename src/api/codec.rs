@@ -57,8 +57,8 @@ pub struct ExtractResponse {
     pub recovered_size_bytes: u64,
     /// The media type, guessed from the content.
     pub recovered_mime: String,
-    /// The file name, if one was embedded with the secret. The sender chose it. It has no directory,
-    /// no invisible characters, and no leading dot or dash.
+    /// The file name, if one was embedded with the secret. The sender chose it. It has no
+    /// directory, no invisible characters, and no leading dot or dash.
     #[schema(required)]
     pub recovered_name: Option<String>,
     /// What the user should know about the image.

@@ -30,7 +30,8 @@ pub struct ForgetResponse {
     /// once that is fixed.
     #[schema(value_type = BTreeMap<String, String>)]
     pub unconfirmed: BTreeMap<NodeName, String>,
-    /// Up to 10 erased records whose id, an idempotency key, contains the name. Ids cannot be erased.
+    /// Up to 10 erased records whose id, an idempotency key, contains the name. Ids cannot be
+    /// erased.
     pub ids_with_name: Vec<RecordId>,
     /// Up to 10 records that keep a title or a recipient which may be another spelling of the name.
     pub similar: Vec<RecordId>,

@@ -11,8 +11,8 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
-/// it when an older release could misread something new. The leader raises a running cluster's format
-/// once all members read the new one.
+/// it when an older release could misread something new. The leader raises a running cluster's
+/// format once all members read the new one.
 pub const FORMAT: u32 = 5;
 /// The format of the previous release, 0.4.0. Every node that can run beside this one reads it.
 pub const FORMAT_PREVIOUS: u32 = 4;

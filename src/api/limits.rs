@@ -16,11 +16,11 @@ pub const TARGET_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of query parameters (HTTP 400).
 pub const QUERY_PARAMETERS_MAX: usize = 16;
 
-/// Maximum size of a request body on the client port (HTTP 413). The best JPEGs of a camera with 100
-/// megapixels have up to 80 MB.
+/// Maximum size of a request body on the client port (HTTP 413). The best JPEGs of a camera with
+/// 100 megapixels have up to 80 MB.
 pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// Maximum size of the files that a command sends in one request. The rest of the body is left for the
-/// form's headers.
+/// Maximum size of the files that a command sends in one request. The rest of the body is left for
+/// the form's headers.
 pub const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
 /// Maximum size of a form field other than a file (HTTP 400).
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
@@ -28,7 +28,8 @@ pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 pub const PART_HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of originals in one trace request (HTTP 400).
 pub const TRACE_ORIGINALS_MAX: usize = 16;
-/// The command searches for each of up to this many originals, and ranks more first. The dashboard takes no more.
+/// The command searches for each of up to this many originals, and ranks more first. The dashboard
+/// takes no more.
 pub const TRACE_ORIGINALS_UNRANKED_MAX: usize = 3;
 
 /// Default time that a request may wait for memory and a codec thread (HTTP 503).
@@ -47,19 +48,20 @@ pub const MEMORY_MIB_MIN: u64 = 256;
 /// Upper bound of the `memory_mib` setting: 16 TiB.
 pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
 /// The part of `memory_mib` that the node itself needs, in MiB: the database (4 columns with two 8
-/// MiB buffers each, and a 16 MiB cache with its indexes), the log's cache, connection buffers, the built-in
-/// images, code, threads, and the allocator's reserve. Requests, covers and the index of images share
-/// the rest.
+/// MiB buffers each, and a 16 MiB cache with its indexes), the log's cache, connection buffers, the
+/// built-in images, code, threads, and the allocator's reserve. Requests, covers and the index of
+/// images share the rest.
 pub const MEMORY_RESERVED_MIB: u64 = 128;
-/// Default limit on open client connections. A further one gets 503 with `Retry-After`, or 429 if its
-/// address has half of them. An encrypted port closes it without a response.
+/// Default limit on open client connections. A further one gets 503 with `Retry-After`, or 429 if
+/// its address has half of them. An encrypted port closes it without a response.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 /// Lowers the default of [`CLIENT_CONNECTIONS_MAX`] on a node with little memory. The buffers of a
 /// connection take up to about 75 KiB, so this gives them at most 15 % of `memory_mib`.
 pub const CLIENT_CONNECTIONS_PER_MIB: u64 = 2;
 /// Upper bound of the `connections_max` setting.
 pub const CONNECTIONS_CONFIGURED_MAX: usize = 1024 * 1024;
-/// Maximum number of open event streams and ledger exports (HTTP 503). One address gets half (HTTP 429).
+/// Maximum number of open event streams and ledger exports (HTTP 503). One address gets half (HTTP
+/// 429).
 pub const STREAMS_MAX: usize = 256;
 /// Maximum number of open peer connections. Further ones are closed.
 pub const PEER_CONNECTIONS_MAX: usize = 2560;
@@ -72,23 +74,24 @@ pub const PEER_BUFFER_BYTES: usize = 512 * 1024;
 
 /// How long the connection of a peer stays open without a request.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client's connection stays open without a request. A request that is sent just as the node
-/// closes the connection is lost. So this is longer than clients and proxies usually keep an idle
-/// connection, which is up to two minutes.
+/// How long a client's connection stays open without a request. A request that is sent just as the
+/// node closes the connection is lost. So this is longer than clients and proxies usually keep an
+/// idle connection, which is up to two minutes.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The kernel closes a connection between nodes if the other machine acknowledges nothing for this long.
-/// The kernel of a frozen node still acknowledges, until its buffer for that connection is full.
+/// The kernel closes a connection between nodes if the other machine acknowledges nothing for this
+/// long. The kernel of a frozen node still acknowledges, until its buffer for that connection is
+/// full.
 pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Like [`PEER_SILENCE_MAX`], for a client's connection. Our commands also wait this long for the next
-/// bytes of a backup or an event stream.
+/// Like [`PEER_SILENCE_MAX`], for a client's connection. Our commands also wait this long for the
+/// next bytes of a backup or an event stream.
 pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
 /// of CPU time.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for receiving a request body (HTTP 408).
 pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for sending a response, or one chunk of a backup or an event stream. At 1 Mbit/s, that is
-/// enough for 37 MB.
+/// Timeout for sending a response, or one chunk of a backup or an event stream. At 1 Mbit/s, that
+/// is enough for 37 MB.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for draining the body of a rejected request, so that the client can read the response.
 /// The connection is closed when it expires.

@@ -54,7 +54,8 @@ pub fn outdated_advice(name: &str, dir: &str) -> String {
     )
 }
 
-/// Returns what to do if the node that sent `status` has no quorum, although it reaches a healthy majority.
+/// Returns what to do if the node that sent `status` has no quorum, although it reaches a healthy
+/// majority.
 pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
     let own = status.own()?;
     let voters = status.nodes.iter().filter(|node| node.voter);

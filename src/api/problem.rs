@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 
 use crate::ident::NodeName;
 
-/// Stable, machine-readable error codes. `not_ready` passes by itself, so retry. With `unavailable`, a node
-/// needs its operator, so use another node.
+/// Stable, machine-readable error codes. `not_ready` passes by itself, so retry. With
+/// `unavailable`, a node needs its operator, so use another node.
 // Only the server's `http::error` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -51,13 +51,14 @@ pub const REMOVED: Code = 7;
 /// keeps recurring. A restart would not help.
 pub const CORRUPT: Code = 8;
 
-/// Returns the code for two results. Any failure outweighs a negative result, because that result is then
-/// incomplete.
+/// Returns the code for two results. Any failure outweighs a negative result, because that result
+/// is then incomplete.
 pub fn worst(first: Code, second: Code) -> Code {
     std::cmp::max_by_key(first, second, |&code| (!matches!(code, OK | NEGATIVE), code))
 }
 
-/// Returns the exit code of a child. Reports its death by a signal as a shell does: 137 for SIGKILL.
+/// Returns the exit code of a child. Reports its death by a signal as a shell does: 137 for
+/// SIGKILL.
 pub fn from_child(status: ExitStatus) -> Code {
     let code = status.signal().map(|signal| 128 + signal).or(status.code());
     code.and_then(|code| Code::try_from(code).ok()).unwrap_or(FAILED)

@@ -42,17 +42,17 @@ const RESULTS: &str = "Result options";
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
 /// The drill injects the faults in --faults in turn. Between them, it transfers leadership until
-/// every voter has been the leader during one. At the end, it reads its test records from every node,
-/// checks the operation history, and deletes the records. Ctrl-C stops the drill early, with a report.
-/// A drill that fails saves its evidence in the current directory.
+/// every voter has been the leader during one. At the end, it reads its test records from every
+/// node, checks the operation history, and deletes the records. Ctrl-C stops the drill early, with
+/// a report. A drill that fails saves its evidence in the current directory.
 ///
 /// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
 /// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).
 ///
 /// Each fault has three times. ELECTED runs from the fault until another node has won the election.
-/// PAUSE is the longest time without a successful write; to measure it, the drill sends a small write
-/// up to every 4 ms. CAUGHT UP runs from the fault until the failed node is
-/// back, and has every entry.
+/// PAUSE is the longest time without a successful write; to measure it, the drill sends a small
+/// write up to every 4 ms. CAUGHT UP runs from the fault until the failed node is back, and has
+/// every entry.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5

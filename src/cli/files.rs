@@ -219,8 +219,8 @@ pub fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Creates a private temporary file for data from or for a pipe. In a container with a read-only root, only
-/// the working directory or shared memory may be writable.
+/// Creates a private temporary file for data from or for a pipe. In a container with a read-only
+/// root, only the working directory or shared memory may be writable.
 ///
 /// # Errors
 /// None of these directories is writable.

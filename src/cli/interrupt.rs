@@ -15,7 +15,8 @@ use stegcluster_server::node::signals;
 
 use crate::exit;
 
-/// How long a cancelled command may take to end. It may be reading standard input, and never notice.
+/// How long a cancelled command may take to end. It may be reading standard input, and never
+/// notice.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(Interrupt::default);

@@ -28,12 +28,12 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Kill the leader, and show a timeline of the failover
 ///
-/// With --signal crash, the leader exits immediately. With term, it transfers leadership first. With
-/// freeze, it stops, and resumes after --freeze-for. A node without a supervisor stays down, and the
-/// last line says how to start it; with --wait, it restarts itself. The command commits test
-/// records throughout, to measure when writes resume. Run it on the host of any member, as root or
-/// as the node's user. If the nodes use --tokens, it needs an admin token, and either TLS or all
-/// members in --servers. It then works from any host.
+/// With --signal crash, the leader exits immediately. With term, it transfers leadership first.
+/// With freeze, it stops, and resumes after --freeze-for. A node without a supervisor stays down,
+/// and the last line says how to start it; with --wait, it restarts itself. The command commits
+/// test records throughout, to measure when writes resume. Run it on the host of any member, as
+/// root or as the node's user. If the nodes use --tokens, it needs an admin token, and either TLS
+/// or all members in --servers. It then works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -93,7 +93,8 @@ struct FailoverReport {
 /// Kills the leader, waits for a new one, and prints the timeline.
 ///
 /// # Errors
-/// There is no leader, the fault cannot be injected, or no leader is elected or no write succeeds in time.
+/// There is no leader, the fault cannot be injected, or no leader is elected or no write succeeds
+/// in time.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
     let cluster = cluster.ready_for_faults(output::show_slow_request)?;
@@ -184,9 +185,9 @@ fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
     }
 }
 
-/// Builds a server's start command anew, with each word quoted. Returns `None` unless it has the form
-/// `cd DIR && [VARIABLE=VALUE]... PROGRAM serve [FLAG]...`, with our variables. The line runs no program but
-/// ours.
+/// Builds a server's start command anew, with each word quoted. Returns `None` unless it has the
+/// form `cd DIR && [VARIABLE=VALUE]... PROGRAM serve [FLAG]...`, with our variables. The line runs
+/// no program but ours.
 fn requoted(command: &str) -> Option<String> {
     let words = shlex::split(command)?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

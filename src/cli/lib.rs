@@ -45,8 +45,8 @@ use self::output::destination;
 /// `serve` runs a node, standalone or in a cluster of three or five. `embed` and `extract` hide
 /// files in images. `mark` and `trace` watermark images and trace leaks.
 ///
-/// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or after
-/// its name.
+/// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or
+/// after its name.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",
@@ -183,15 +183,16 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     }
 }
 
-/// Returns the connection flags as clap's global flags. They are hidden: a command that uses one declares it
-/// again, which shows it in that command's help. Clap then hands it the value from any position.
+/// Returns the connection flags as clap's global flags. They are hidden: a command that uses one
+/// declares it again, which shows it in that command's help. Clap then hands it the value from any
+/// position.
 fn global_flags() -> Vec<Arg> {
     let declared = ServersArgs::augment_args(clap::Command::default());
     declared.get_arguments().map(|flag| flag.clone().global(true).hide(true).env(None)).collect()
 }
 
-/// Rejects a global flag that the command would ignore. Also finds a conflict with a flag that precedes the
-/// command's name, which clap does not check.
+/// Rejects a global flag that the command would ignore. Also finds a conflict with a flag that
+/// precedes the command's name, which clap does not check.
 fn check_global_flags(command: &clap::Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     if let Some((name, inner)) = matches.subcommand() {
         let subcommand = command.find_subcommand(name).expect("clap has matched this name");

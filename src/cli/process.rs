@@ -34,11 +34,12 @@ const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 /// Uptime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// Returns true if this is process 1 of its namespace, as in a container. Such a process must not be the node.
+/// Returns true if this is process 1 of its namespace, as in a container. Such a process must not
+/// be the node.
 ///
 /// Linux drops a SIGKILL or SIGSTOP that is sent to process 1 from its own namespace
-/// (`pid_namespaces(7)`). So that node could not crash or freeze in a drill, nor kill itself when its disk
-/// hangs.
+/// (`pid_namespaces(7)`). So that node could not crash or freeze in a drill, nor kill itself when
+/// its disk hangs.
 pub fn is_process_1() -> bool {
     getpid().is_init()
 }
@@ -49,12 +50,13 @@ pub enum Restart {
     /// For process 1, which leaves that to the container's runtime.
     Never,
     /// For `serve --supervise`. The supervisor owns the client port and passes it to each child, so
-    /// connections queue during a restart instead of being refused. The child owns the Raft port, so peers
-    /// detect a crash when that port closes.
+    /// connections queue during a restart instead of being refused. The child owns the Raft port,
+    /// so peers detect a crash when that port closes.
     AfterCrash { listen: SocketAddr },
 }
 
-/// Runs this command line in a child process, forwards stop signals to it, and returns its last exit code.
+/// Runs this command line in a child process, forwards stop signals to it, and returns its last
+/// exit code.
 ///
 /// # Errors
 /// The node cannot be spawned, or the signal handler cannot be installed.
@@ -176,9 +178,9 @@ pub fn disable_core_dumps() {
     }
 }
 
-/// Disables transparent huge pages, unless the system gives them only to memory that asks for them. Our
-/// allocator asks only for large buffers. Anywhere else, one written byte could make 2 MiB resident, and no
-/// limit could count that memory.
+/// Disables transparent huge pages, unless the system gives them only to memory that asks for them.
+/// Our allocator asks only for large buffers. Anywhere else, one written byte could make 2 MiB
+/// resident, and no limit could count that memory.
 pub fn restrict_huge_pages() {
     #[cfg(target_os = "linux")]
     {
@@ -214,8 +216,8 @@ pub struct FreezeArgs {
 }
 
 /// Sends SIGSTOP to a node, and then SIGCONT. `/admin/faults` spawns this as a separate process,
-/// because a stopped process cannot resume itself. It writes a byte when it is ready, and begins when
-/// it reads one.
+/// because a stopped process cannot resume itself. It writes a byte when it is ready, and begins
+/// when it reads one.
 ///
 /// # Errors
 /// The node has exited.

@@ -134,8 +134,8 @@ impl PeerStatus {
     }
 }
 
-/// Returns how far this machine's clock is ahead of a peer's. The peer read `peer_ms` at some time during
-/// a request that took `rtt`, so this assumes the smallest difference.
+/// Returns how far this machine's clock is ahead of a peer's. The peer read `peer_ms` at some time
+/// during a request that took `rtt`, so this assumes the smallest difference.
 fn ahead_ms(peer_ms: u64, rtt: Duration) -> i64 {
     let most = clock::unix_ms().wrapping_sub(peer_ms).cast_signed();
     0.clamp(most.saturating_sub(rtt.as_millis() as i64), most)

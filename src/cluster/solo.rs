@@ -7,8 +7,8 @@
 //! follower received a message from its leader. A *probe* is a request that only a leader with a
 //! quorum can serve.
 //!
-//! Lost contact reveals a full partition. A follower probes once its leader no longer reports that it
-//! commits. That reveals a leader without a quorum, and a one-way partition towards the leader.
+//! Lost contact reveals a full partition. A follower probes once its leader no longer reports that
+//! it commits. That reveals a leader without a quorum, and a one-way partition towards the leader.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub struct SoloTimings {
 pub struct QuorumSample {
     /// The time of the last contact with a quorum, if any.
     pub last_contact: Option<Instant>,
-    /// True on the leader, and on a follower whose leader reports that it commits. Such a node needs
-    /// no routine quorum probes.
+    /// True on the leader, and on a follower whose leader reports that it commits. Such a node
+    /// needs no routine quorum probes.
     pub is_confirmed: bool,
 }
 
@@ -136,8 +136,8 @@ impl SoloRules {
 
     /// Returns the deadline for the next tick.
     ///
-    /// The recorded time of the last leader contact can be up to one tick too old. So that this does
-    /// not start solo mode early, the caller also ticks when the leader becomes suspected.
+    /// The recorded time of the last leader contact can be up to one tick too old. So that this
+    /// does not start solo mode early, the caller also ticks when the leader becomes suspected.
     pub fn next_tick(&self, now: Instant) -> Instant {
         let interval = (self.timings.heartbeat * 4 / 5).clamp(TICK_MIN, TICK_MAX);
         let soon = now + if self.is_degraded() { TICK_MIN } else { interval };

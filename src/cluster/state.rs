@@ -42,8 +42,8 @@ pub enum NodeState {
 /// The subject of [`refusal_warning`] among a node's warnings.
 pub const REFUSED: &str = "refused";
 
-/// Returns the warning of a node that another one refuses: that has another cluster, cluster name or
-/// secret, or does not admit it. It may be a peer, or a stranger who now has a peer's address.
+/// Returns the warning of a node that another one refuses: that has another cluster, cluster name
+/// or secret, or does not admit it. It may be a peer, or a stranger who now has a peer's address.
 pub fn refusal_warning(cause: impl std::fmt::Display) -> String {
     format!("another node refuses this one: {cause}")
 }

@@ -1,7 +1,8 @@
-//! Chooses the node's data directory, and refuses flags that do not fit the member in it. Begin with
-//! `NodeSettings::choose_dir`.
+//! Chooses the node's data directory, and refuses flags that do not fit the member in it. Begin
+//! with `NodeSettings::choose_dir`.
 //!
-//! Only the flags and the data directories decide. What the machine remembers only improves the advice.
+//! Only the flags and the data directories decide. What the machine remembers only improves the
+//! advice.
 
 use std::path::{Path, PathBuf};
 
@@ -30,8 +31,8 @@ pub(super) struct DataDirChoice {
     pub dir: PathBuf,
 }
 
-/// The member in a data directory. A field is `None` if its file cannot be read; the node reports that
-/// when it starts.
+/// The member in a data directory. A field is `None` if its file cannot be read; the node reports
+/// that when it starts.
 struct StoredMember {
     dir: PathBuf,
     name: Option<NodeName>,
@@ -81,7 +82,8 @@ fn default_members(user: &UserDirs) -> Vec<StoredMember> {
     user.data_dirs().into_iter().filter_map(StoredMember::read).collect()
 }
 
-/// Returns the members in the directories that the setting `data_dir` can mean, whatever its `{id}` is.
+/// Returns the members in the directories that the setting `data_dir` can mean, whatever its `{id}`
+/// is.
 fn members_at(data_dir: &Path) -> Vec<StoredMember> {
     let dirs = match data_dir.to_string_lossy().strip_suffix("/{id}") {
         Some(parent) => data_dirs_in(Path::new(parent), ""),
@@ -100,8 +102,8 @@ pub fn member_dirs() -> Vec<PathBuf> {
     default_members(&UserDirs::of_this_process()).into_iter().map(|member| member.dir).collect()
 }
 
-/// Returns the sentence that says how to start the members of `user`, without its full stop, or `None` if
-/// there is none. Blocks on the disk.
+/// Returns the sentence that says how to start the members of `user`, without its full stop, or
+/// `None` if there is none. Blocks on the disk.
 pub fn start_advice(user: &UserDirs) -> Option<String> {
     let members = default_members(user);
     let remembered = user.remembered().into_iter().map(|(_, node)| node).collect_vec();
@@ -187,7 +189,8 @@ impl NodeSettings {
             return Ok(DataDirChoice { id, dir: member.dir.clone() });
         }
 
-        // A further node may only join those on this machine. No cluster forms from a list with a member.
+        // A further node may only join those on this machine. No cluster forms from a list with a
+        // member.
         let neighbours = self.neighbours(&id);
         let is_neighbour =
             |member: &StoredMember| member.name.as_ref().is_some_and(|it| neighbours.contains(it));
@@ -253,7 +256,8 @@ impl NodeSettings {
         others.into_iter().map(|node| node.name).collect()
     }
 
-    /// Returns the directory that `given` names. Without `--id`, `{id}` stands for the only node there.
+    /// Returns the directory that `given` names. Without `--id`, `{id}` stands for the only node
+    /// there.
     pub(super) fn given_dir(&self, given: &Path) -> Result<DataDirChoice, Mismatch> {
         let members = if self.id.is_none() { members_at(given) } else { Vec::new() };
         let names = members.into_iter().filter_map(|member| member.name);

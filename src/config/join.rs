@@ -1,8 +1,8 @@
 //! How a node gets into its cluster, and where it is. Begin with `NodeSettings::network`.
 //!
-//! A node list, `--init` and an invitation are ways to become a member. A member keeps [`SavedMember`] in
-//! its data directory, so that it can start again without any flag. A list or `--join` then only adds
-//! addresses.
+//! A node list, `--init` and an invitation are ways to become a member. A member keeps
+//! [`SavedMember`] in its data directory, so that it can start again without any flag. A list or
+//! `--join` then only adds addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -31,8 +31,8 @@ use crate::settings::NodeSettings;
 /// How a node gets into a cluster. A node that is a member already skips that step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// It is a member that runs without its cluster, so that the user can look into its data. It opens no
-    /// Raft port, and the machine does not remember this start.
+    /// It is a member that runs without its cluster, so that the user can look into its data. It
+    /// opens no Raft port, and the machine does not remember this start.
     Isolated,
     /// It forms a cluster of one, which others may join.
     Init,
@@ -55,7 +55,8 @@ impl NodeSettings {
     /// Returns the addresses of the chosen node, and how it finds its cluster.
     ///
     /// # Errors
-    /// The settings contradict each other or the data directory, or the others could not reach this node.
+    /// The settings contradict each other or the data directory, or the others could not reach this
+    /// node.
     pub(super) fn network(
         &self,
         layer: &Layer,
@@ -266,8 +267,9 @@ impl ListenSetting {
     }
 }
 
-/// Fails if the member in `dir` has not saved its peers, as with a node list in version 0.4.0. Also fails
-/// if `dir` is a copy whose original still exists, because its peers would take it for a rollback.
+/// Fails if the member in `dir` has not saved its peers, as with a node list in version 0.4.0. Also
+/// fails if `dir` is a copy whose original still exists, because its peers would take it for a
+/// rollback.
 fn check_start_without_hints(dir: &Path, saved: Option<&SavedMember>) -> Result<(), String> {
     let Some(saved) = saved else {
         return match (DataDir::peek_member(dir), is_sole_founder(dir)) {
@@ -318,8 +320,8 @@ pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
     contacts.into_iter().map(format).unique().join(",")
 }
 
-/// Returns the host at which the other members most likely reach this machine. A running node corrects
-/// a wrong guess.
+/// Returns the host at which the other members most likely reach this machine. A running node
+/// corrects a wrong guess.
 fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String> {
     // A member's saved or listed peers may have moved since.
     let given = contacts.iter().filter(|contact| contact.name.is_none() || saved.is_none());

@@ -1,5 +1,5 @@
-//! Collects the text of the settings from each source, and lets clap parse what the sources add up to.
-//! Begin with [`Layer`].
+//! Collects the text of the settings from each source, and lets clap parse what the sources add up
+//! to. Begin with [`Layer`].
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -27,15 +27,16 @@ const OTHER_VARIABLES: [&str; 10] = [
     "STEGCLUSTER_REGENERATE",
 ];
 
-/// Returns true for the variables that Kubernetes sets for each service, such as one named `stegcluster`.
+/// Returns true for the variables that Kubernetes sets for each service, such as one named
+/// `stegcluster`.
 fn describes_service(name: &str, value: &str) -> bool {
     name.contains("_SERVICE_")
         || name.contains("_TCP")
         || (name.ends_with("_PORT") && value.starts_with("tcp://"))
 }
 
-/// The text of some settings by their keys, and where each comes from. A command flattens it into its
-/// arguments to get the values of the [`settings::flags`] that it has.
+/// The text of some settings by their keys, and where each comes from. A command flattens it into
+/// its arguments to get the values of the [`settings::flags`] that it has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layer {
     values: BTreeMap<&'static str, SourcedText>,

@@ -1,10 +1,10 @@
-//! A node's settings and its directory. Precedence, from highest to lowest: flags, environment variables,
-//! `cluster.yaml`, saved restrictions, defaults.
+//! A node's settings and its directory. Precedence, from highest to lowest: flags, environment
+//! variables, `cluster.yaml`, saved restrictions, defaults.
 //!
-//! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them. `layer` and
-//! `file` read the sources. `dir_choice` chooses the node's directory, and [`join`] its addresses. [`saved`] is
-//! what a node keeps for its next start, and [`datadir`] has its other files. Through [`local_node`], commands
-//! find the nodes of this machine.
+//! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them.
+//! `layer` and `file` read the sources. `dir_choice` chooses the node's directory, and [`join`] its
+//! addresses. [`saved`] is what a node keeps for its next start, and [`datadir`] has its other
+//! files. Through [`local_node`], commands find the nodes of this machine.
 
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]

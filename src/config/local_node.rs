@@ -54,7 +54,8 @@ static ANNOUNCED: LazyLock<Mutex<LocalNode>> = LazyLock::new(Mutex::default);
 /// Where the sockets of the nodes are.
 enum SocketNamespace {
     /// Linux's abstract sockets (unix(7)). They belong to a network namespace, and disappear with
-    /// their process. Every user can create and reach them, so both ends check the peer credentials.
+    /// their process. Every user can create and reach them, so both ends check the peer
+    /// credentials.
     Abstract,
     /// Socket files in a directory that only the current user and root can enter. So every peer is
     /// trusted.
@@ -188,8 +189,8 @@ pub fn announce(config: &ServeConfig) {
     }
 }
 
-/// Tells the commands that the client port now has this DER `certificate`. They then no longer trust the
-/// earlier one, also while this node is down. Blocks on the disk.
+/// Tells the commands that the client port now has this DER `certificate`. They then no longer
+/// trust the earlier one, also while this node is down. Blocks on the disk.
 pub fn announce_certificate(certificate: Vec<u8>) {
     let certificate = Some(certificate);
     if std::mem::replace(&mut ANNOUNCED.lock().certificate, certificate.clone()) == certificate {
@@ -204,8 +205,8 @@ pub fn announce_certificate(certificate: Vec<u8>) {
     }
 }
 
-/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks on
-/// the disk.
+/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks
+/// on the disk.
 pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
     if config.entry == Entry::Isolated {
         return;
@@ -298,8 +299,8 @@ fn is_serve(command_line: &[u8], program: &Path) -> bool {
         && words.next().is_some_and(|second| second == "serve")
 }
 
-/// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot hide
-/// a trusted node behind many sockets of their own, or by filling its accept queue.
+/// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot
+/// hide a trusted node behind many sockets of their own, or by filling its accept queue.
 async fn connect_all<'a>(
     namespace: &SocketNamespace,
     mut names: BTreeSet<&'a str>,

@@ -124,7 +124,8 @@ impl Endpoint {
         !text.is_empty() && (text.chars().all(is_name) || text.parse::<IpAddr>().is_ok())
     }
 
-    /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`. Either may be written as a URL.
+    /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`. Either may be written as a
+    /// URL.
     ///
     /// # Errors
     /// What is wrong with `text`.
@@ -364,8 +365,8 @@ impl NodeAddrs {
         Self { http: SocketAddr::new(ip, listen.port()).into(), raft: raft.into() }
     }
 
-    /// Returns the default listen address for peers. If both ports advertise the same host, it is on the
-    /// interface of `listen`.
+    /// Returns the default listen address for peers. If both ports advertise the same host, it is
+    /// on the interface of `listen`.
     fn raft_listen(&self, listen: SocketAddr) -> SocketAddr {
         let mut address = self.raft.listen_addr();
         let is_open = !address.ip().is_loopback() && !listen.ip().is_loopback();
@@ -453,7 +454,8 @@ fn warnings(count: usize, raft_advertise: &Endpoint, address: SocketAddr) -> Vec
 mod tests {
     use super::*;
 
-    /// Returns the topology, or the key and the cause of the error. An empty text is an unset setting.
+    /// Returns the topology, or the key and the cause of the error. An empty text is an unset
+    /// setting.
     fn resolve(id: &str, peers: &str, listen: &str, raft_listen: &str) -> Result<Topology, String> {
         let list = match peers {
             "" => NodeList::default(),

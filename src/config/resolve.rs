@@ -28,8 +28,8 @@ pub const CLUSTER_DEFAULT: &str = "stegcluster";
 const REQUESTS_MIB_MIN: u64 = 64;
 /// The environment variable that names the configuration file if `--config` is not given.
 pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
-/// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`, because
-/// nobody has asked for another ledger.
+/// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`,
+/// because nobody has asked for another ledger.
 pub const RESTART_VARIABLE: &str = "STEGCLUSTER_RESTARTED";
 
 /// The settings from each source. Earlier sources override later ones.
@@ -57,8 +57,8 @@ pub struct ResolvedConfig {
 }
 
 impl ResolvedConfig {
-    /// Checks what only a start needs: a data directory with a member, or a way to become one. Blocks on
-    /// the disk.
+    /// Checks what only a start needs: a data directory with a member, or a way to become one.
+    /// Blocks on the disk.
     ///
     /// # Errors
     /// [`ConfigError::NoHome`] or [`ConfigError::Refused`].
@@ -143,8 +143,8 @@ pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<
     }
 }
 
-/// Reads the environment and the configuration file. `file` is the path from `--config`. Without it,
-/// `STEGCLUSTER_CONFIG` names the file.
+/// Reads the environment and the configuration file. `file` is the path from `--config`. Without
+/// it, `STEGCLUSTER_CONFIG` names the file.
 ///
 /// # Errors
 /// The file cannot be read, or is not valid.

@@ -98,7 +98,8 @@ pub(super) struct ClusterExtent {
 }
 
 impl ClusterExtent {
-    /// Returns the extent of the node `id` and the `others`. Without `own_addr`, that node is on this machine.
+    /// Returns the extent of the node `id` and the `others`. Without `own_addr`, that node is on
+    /// this machine.
     pub fn of(id: &NodeName, own_addr: Option<&str>, others: &[Contact]) -> Self {
         let own_machine = own_addr.map_or(Machine::This, Machine::at);
         Self {
@@ -115,7 +116,8 @@ impl ClusterExtent {
     }
 }
 
-/// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be read.
+/// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be
+/// read.
 pub(super) fn is_sole_founder(dir: &Path) -> Option<bool> {
     const FIRST_FOUNDER: RaftId = RaftId(1);
     let state: serde_json::Value = match load_json(&dir.join(BOOTSTRAP_FILE)).ok()? {
@@ -218,7 +220,8 @@ impl SavedSettings {
     /// disk.
     ///
     /// # Errors
-    /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the directory.
+    /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the
+    /// directory.
     pub fn check_restrictions(config: &ServeConfig) -> Result<(), DataDirError> {
         // A node that begins or is invited inherits nothing from a cluster that never formed.
         let is_unformed =

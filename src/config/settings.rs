@@ -1,10 +1,11 @@
 //! Declares the settings of `serve`. To add one, add a field to [`Settings`].
 //!
-//! A field's name, or its `id`, is its key in `cluster.yaml` and for `--set`. With `long` it also has a
-//! flag, and with `env` a variable. Its doc comment is its text in the help and in the manual. A flag with
-//! a `help_heading` is left out of the short help.
+//! A field's name, or its `id`, is its key in `cluster.yaml` and for `--set`. With `long` it also
+//! has a flag, and with `env` a variable. Its doc comment is its text in the help and in the
+//! manual. A flag with a `help_heading` is left out of the short help.
 //!
-//! A field that is neither an `Option` nor a `bool` needs a `default_value`, or a line in `defaults.rs`.
+//! A field that is neither an `Option` nor a `bool` needs a `default_value`, or a line in
+//! `defaults.rs`.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -21,8 +22,8 @@ use crate::timings::TimingPreset;
 use crate::tls::TlsSettings;
 use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
 
-/// The settings that say which node this is, and where it and the others are. The data directory supplies
-/// what they leave open.
+/// The settings that say which node this is, and where it and the others are. The data directory
+/// supplies what they leave open.
 #[derive(Debug, Args)]
 #[allow(rustdoc::broken_intra_doc_links, reason = "in a help text, brackets mean optional")]
 pub(super) struct NodeSettings {
@@ -53,7 +54,8 @@ pub(super) struct NodeSettings {
     pub init: bool,
     /// Any members, as HOST[:PORT][/RAFT_PORT],...
     ///
-    /// A new node also needs --invitation. A member needs this only after all addresses have changed.
+    /// A new node also needs --invitation. A member needs this only after all addresses have
+    /// changed.
     #[arg(long, env = "STEGCLUSTER_JOIN", value_name = "LIST", value_parser = parse_contacts)]
     pub join: Option<Contacts>,
     /// The invitation that `stegcluster members invite` printed
@@ -61,13 +63,14 @@ pub(super) struct NodeSettings {
     pub invitation: Option<Invitation>,
     /// The node's data directory [default: ~/.local/share/stegcluster/node]
     ///
-    /// A further node on one machine uses node-{id} beside it. In any path, {id} stands for the node's name.
+    /// A further node on one machine uses node-{id} beside it. In any path, {id} stands for the
+    /// node's name.
     #[arg(long, env = "STEGCLUSTER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }
 
-/// The settings that a node uses as they are. `defaults.rs` has the defaults that depend on the machine or
-/// on another setting.
+/// The settings that a node uses as they are. `defaults.rs` has the defaults that depend on the
+/// machine or on another setting.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct Settings {
     /// Default cover, for requests that include none [default: a built-in photo]
@@ -76,48 +79,50 @@ pub struct Settings {
     /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = values::duration_or_never, help_heading = CLUSTER)]
     pub solo_after: DurationOrNever,
-    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms
-    /// [default: lan]
+    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700
+    /// ms [default: lan]
     #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]
     #[arg(long = "timings", value_name = "PRESET", help_heading = CLUSTER)]
     pub timing_preset: TimingPreset,
     /// Restart the node after a crash
     #[arg(long)]
     pub supervise: bool,
-    /// Without tokens, let anyone who reaches the client port read records, mark and trace, and use the
-    /// admin token. By default only clients on the node's own machine may
+    /// Without tokens, let anyone who reaches the client port read records, mark and trace, and use
+    /// the admin token. By default only clients on the node's own machine may
     #[arg(long, env = "STEGCLUSTER_OPEN", help_heading = SECURITY)]
     pub open: bool,
-    /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts
-    /// this host name, and pages from it
+    /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The
+    /// node accepts this host name, and pages from it
     #[arg(default_value = "", value_parser = values::url_or_empty)]
     pub public_url: UrlOrEmpty,
-    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed
-    /// or admin. TOKEN may be sha256: and its hash. The file is reloaded when it changes
+    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
+    /// read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it
+    /// changes
     #[arg(long, env = "STEGCLUSTER_TOKENS", value_name = "FILE", help_heading = SECURITY)]
     pub tokens: Option<PathBuf>,
     #[command(flatten)]
     pub(super) tls: TlsSettings,
-    /// File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate each other by it
-    /// [default: a random one, in the data directory]
+    /// File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate
+    /// each other by it [default: a random one, in the data directory]
     #[arg(long = "cluster-secret-file", env = "STEGCLUSTER_SECRET_FILE")]
     #[arg(value_name = "FILE", help_heading = SECURITY)]
     pub secret_file: Option<PathBuf>,
-    /// Start although a restriction of the last start is missing or looser now: HTTPS, a secret file,
-    /// tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use
-    /// this only once
+    /// Start although a restriction of the last start is missing or looser now: HTTPS, a secret
+    /// file, tokens, a listen address, public_url or --solo-after never. Later starts no longer
+    /// have it, so use this only once
     #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
     pub allow_less_protection: bool,
-    /// Number of images that are processed at once for this machine, and as many for others [default: one per core]
+    /// Number of images that are processed at once for this machine, and as many for others
+    /// [default: one per core]
     #[arg(value_parser = integer(1..=limits::CODEC_THREADS_MAX))]
     pub codec_threads: usize,
-    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's memory,
-    /// between 512 and 4096, but at most three quarters of a container's limit]
+    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
+    /// memory, between 512 and 4096, but at most three quarters of a container's limit]
     #[arg(long, value_name = "MIB", help_heading = PROCESS)]
     #[arg(value_parser = integer(limits::MEMORY_MIB_MIN..=limits::MEMORY_MIB_MAX))]
     pub memory_mib: u64,
-    /// Cover cache size in MiB, taken from memory_mib; 0 disables it [default: 512, at most a quarter of
-    /// memory_mib]
+    /// Cover cache size in MiB, taken from memory_mib; 0 disables it [default: 512, at most a
+    /// quarter of memory_mib]
     #[arg(value_parser = integer(0..=limits::COVER_CACHE_MIB_MAX))]
     pub cover_cache_mib: u64,
     /// How long a request may wait for memory and a codec thread, in seconds
@@ -179,8 +184,8 @@ pub(super) fn with_key(key: &str) -> Option<&'static Arg> {
     all().find(|setting| setting.get_id() == key)
 }
 
-/// Returns the settings that have a flag, for a command line. They take any text there, because the values
-/// are parsed only after all sources are merged.
+/// Returns the settings that have a flag, for a command line. They take any text there, because the
+/// values are parsed only after all sources are merged.
 pub fn flags() -> impl Iterator<Item = Arg> {
     all().filter(|setting| setting.get_long().is_some()).map(|setting| {
         let is_in_group = setting.get_help_heading().is_some();

@@ -42,7 +42,8 @@ impl TimingPreset {
 /// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timings {
-    /// Time between two heartbeats. The leader skips the next one to a follower that has just responded.
+    /// Time between two heartbeats. The leader skips the next one to a follower that has just
+    /// responded.
     pub heartbeat_interval_ms: u64,
     /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
     pub election_timeout_min_ms: u64,
@@ -71,8 +72,9 @@ pub struct Timings {
 
 impl Timings {
     const LAN: Self = Self {
-        // Heartbeats renew the lease of two seconds, which survives five lost ones. Commit notifications
-        // and failure detection do not depend on heartbeats, so a shorter interval would not help.
+        // Heartbeats renew the lease of two seconds, which survives five lost ones. Commit
+        // notifications and failure detection do not depend on heartbeats, so a shorter interval
+        // would not help.
         heartbeat_interval_ms: 250,
         // Normally the detector starts an election much sooner. This timer only has to be longer
         // than any pause of a busy but healthy machine.

@@ -11,15 +11,17 @@ use crate::layer::Layer;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct TlsSettings {
-    /// Serve HTTPS to clients, with your certificate node.pem and its key node.key from this directory.
-    /// They are reloaded when they change. If there is a ca.pem, commands on this machine trust it
+    /// Serve HTTPS to clients, with your certificate node.pem and its key node.key from this
+    /// directory. They are reloaded when they change. If there is a ca.pem, commands on this
+    /// machine trust it
     #[arg(id = "tls.dir", long = "tls-dir", env = "STEGCLUSTER_TLS_DIR")]
     #[arg(value_name = "DIR", help_heading = heading::SECURITY)]
     dir: Option<PathBuf>,
     /// The CA that commands trust, in PEM form, instead of ca.pem in tls.dir
     #[arg(id = "tls.ca")]
     ca: Option<PathBuf>,
-    /// This node's certificate, followed by any intermediate certificates, instead of node.pem in tls.dir
+    /// This node's certificate, followed by any intermediate certificates, instead of node.pem in
+    /// tls.dir
     #[arg(id = "tls.cert")]
     cert: Option<PathBuf>,
     /// The private key of tls.cert, instead of node.key in tls.dir
@@ -60,8 +62,8 @@ impl TlsSettings {
 }
 
 impl Layer {
-    /// Returns what a command trusts by these settings: the CA and the node's certificate, as far as this
-    /// host has them. Returns `None` if TLS is off. Blocks on the disk.
+    /// Returns what a command trusts by these settings: the CA and the node's certificate, as far
+    /// as this host has them. Returns `None` if TLS is off. Blocks on the disk.
     ///
     /// # Errors
     /// A path is empty, or the CA's file has no readable certificate.

@@ -1,8 +1,9 @@
 //! The directories of the current user, by the XDG Base Directory Specification. Begin with
 //! [`UserDirs`].
 //!
-//! The user's nodes keep their data in one place, whatever the working directory is. The state directory
-//! remembers each node apart from its data, so that commands find its peers while it is down.
+//! The user's nodes keep their data in one place, whatever the working directory is. The state
+//! directory remembers each node apart from its data, so that commands find its peers while it is
+//! down.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,8 @@ pub const FIRST_NODE_DIR: &str = "node";
 pub const FURTHER_NODE_PREFIX: &str = "node-";
 /// At most this many files of the state directory are read.
 const REMEMBERED_MAX: usize = 256;
-/// In the state directory, this has a symbolic link to each directory that `start-over` has set aside.
+/// In the state directory, this has a symbolic link to each directory that `start-over` has set
+/// aside.
 const SET_ASIDE_DIR: &str = "set-aside";
 
 /// Where this user's files are. A path is `None` if the environment has no home directory.
@@ -73,8 +75,8 @@ impl UserDirs {
         )
     }
 
-    /// Returns the directories of [`Self::remember_set_aside`] that still exist, and all that were set aside
-    /// in the default place. Blocks on the disk.
+    /// Returns the directories of [`Self::remember_set_aside`] that still exist, and all that were
+    /// set aside in the default place. Blocks on the disk.
     pub fn set_aside(&self) -> Vec<PathBuf> {
         let links = self.state.iter().flat_map(|state| entries(&state.join(SET_ASIDE_DIR)));
         let is_old = |dir: &PathBuf| {
@@ -88,7 +90,8 @@ impl UserDirs {
             .collect()
     }
 
-    /// Returns the files in the state directory and their nodes, the newest first. Blocks on the disk.
+    /// Returns the files in the state directory and their nodes, the newest first. Blocks on the
+    /// disk.
     pub fn remembered(&self) -> Vec<(PathBuf, LocalNode)> {
         let read = |file: PathBuf| {
             let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
@@ -100,8 +103,8 @@ impl UserDirs {
     }
 }
 
-/// Returns the subdirectories of `parent` whose name is `prefix` and the name of their node. That leaves
-/// out copies. Blocks on the disk.
+/// Returns the subdirectories of `parent` whose name is `prefix` and the name of their node. That
+/// leaves out copies. Blocks on the disk.
 pub fn data_dirs_in(parent: &Path, prefix: &str) -> Vec<PathBuf> {
     let is_named_after_node = |dir: &PathBuf| {
         let name = dir.file_name().and_then(|it| it.to_str()?.strip_prefix(prefix));
@@ -157,7 +160,8 @@ impl LocalNode {
         !self.peers.iter().all(|peer| is_loopback_host(&split_addr(peer).0))
     }
 
-    /// Returns true for a trial on this machine whose temporary `--data-dir` is gone. Blocks on the disk.
+    /// Returns true for a trial on this machine whose temporary `--data-dir` is gone. Blocks on the
+    /// disk.
     pub fn is_discarded(&self) -> bool {
         let is_default = self.data_dir.parent().is_some_and(|it| it.ends_with(USER_NODES_PARENT));
         let is_temporary = !is_default && self.data_dir.starts_with(std::env::temp_dir());

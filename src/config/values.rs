@@ -1,5 +1,5 @@
-//! Parsers for the values of settings. Each error says what is expected; the caller adds the key and the
-//! source.
+//! Parsers for the values of settings. Each error says what is expected; the caller adds the key
+//! and the source.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;

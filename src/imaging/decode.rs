@@ -278,8 +278,8 @@ impl<'a> ImageFile<'a> {
         Self::open_with(file, format, Decoder::for_untrusted(format))
     }
 
-    /// Like [`Self::open`], but never starts a child process for a WebP. Use it only for a file that
-    /// this process has encoded.
+    /// Like [`Self::open`], but never starts a child process for a WebP. Use it only for a file
+    /// that this process has encoded.
     ///
     /// # Errors
     /// See [`Self::open`].

@@ -48,7 +48,8 @@ struct Grid {
 const UNCROPPED: Grid = Grid { left: 0, top: 0 };
 
 /// Returns true if the image was decoded from a JPEG, even if it was cropped or turned afterwards.
-/// Misses rescaled images, and JPEG quality 100, whose steps are all 1. May miss very smooth images.
+/// Misses rescaled images, and JPEG quality 100, whose steps are all 1. May miss very smooth
+/// images.
 pub fn was_jpeg(image: &Image) -> bool {
     image.shape.sample_bytes == 1
         && (shows_quantisation(image, UNCROPPED)

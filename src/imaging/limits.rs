@@ -12,8 +12,8 @@ pub(crate) const JPEG_TABLE_BYTES_MAX: usize = 256 * 1024;
 pub const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
 /// Maximum width and height of an image. Decoders and filters buffer whole rows.
 pub(crate) const IMAGE_SIDE_PIXELS_MAX: u32 = 256 * 1024;
-/// Maximum size of a colour profile, and of a block of EXIF or XMP data. A larger block is ignored, and
-/// so is a larger profile in a PNG. In other formats, a larger profile is an error.
+/// Maximum size of a colour profile, and of a block of EXIF or XMP data. A larger block is ignored,
+/// and so is a larger profile in a PNG. In other formats, a larger profile is an error.
 pub(crate) const IMAGE_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Memory for a decoder's process, in addition to what its file and its image need.
 pub(crate) const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;

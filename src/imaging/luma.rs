@@ -49,7 +49,8 @@ pub fn contrasting_background(image: &Image) -> Option<Background> {
     (!is_opaque).then_some(if brightness > 0 { Background::Black } else { Background::White })
 }
 
-/// Returns true if all visible pixels have about the same luma, so that only alpha shapes the image.
+/// Returns true if all visible pixels have about the same luma, so that only alpha shapes the
+/// image.
 pub fn is_stencil(image: &Image) -> bool {
     let mut low = u8::MAX;
     let mut high = 0;

@@ -1,8 +1,9 @@
-//! The *pixel digest*, which identifies an image whatever its other metadata. Begin with [`combine`].
+//! The *pixel digest*, which identifies an image whatever its other metadata. Begin with
+//! [`combine`].
 //!
-//! It covers the size, the orientation and the samples. Lossy decoders differ between processors and
-//! versions, so the samples are hashed as the file codes them, unless the format is always lossless.
-//! Records hold this digest, so **it must never change.**
+//! It covers the size, the orientation and the samples. Lossy decoders differ between processors
+//! and versions, so the samples are hashed as the file codes them, unless the format is always
+//! lossless. Records hold this digest, so **it must never change.**
 
 use stegcluster_types::Digest;
 

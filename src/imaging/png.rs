@@ -1,7 +1,8 @@
 //! Writes PNG files with the `png` crate. The same input always gives the same bytes.
 //!
 //! With [`Filter::Adaptive`], the output is identical to the `image` crate's, so the file
-//! structure does not identify stegcluster. [`DeflatedTail`] has a faster coder, but is identifiable.
+//! structure does not identify stegcluster. [`DeflatedTail`] has a faster coder, but is
+//! identifiable.
 
 use bytes::Bytes;
 use itertools::Itertools as _;
@@ -43,8 +44,9 @@ pub fn encode_graphic(image: &Image, chunks: impl IntoIterator<Item = Chunk>) ->
     })
 }
 
-/// Returns true if most pixels equal their left neighbour, as in screenshots and charts. A fast coder
-/// finds no repeated patterns, which costs little in photos, but multiplies the size of such images.
+/// Returns true if most pixels equal their left neighbour, as in screenshots and charts. A fast
+/// coder finds no repeated patterns, which costs little in photos, but multiplies the size of such
+/// images.
 pub fn is_graphic(image: &Image) -> bool {
     /// A prime, so that the sample does not follow the rows or the blocks of the image.
     const SAMPLE_STEP: usize = 251;
@@ -118,8 +120,8 @@ impl DeflatedTail {
         Self { shape: image.shape, rows }
     }
 
-    /// Returns a PNG with the rows in the slices `top`, followed by this tail. Together they must be the
-    /// `top_rows` given to [`Self::new`]. They are compressed like a photo.
+    /// Returns a PNG with the rows in the slices `top`, followed by this tail. Together they must
+    /// be the `top_rows` given to [`Self::new`]. They are compressed like a photo.
     pub fn encode(&self, top: &[&[u8]], chunks: impl IntoIterator<Item = Chunk>) -> Bytes {
         let row_bytes = self.shape.row_bytes();
         let top = top.iter().flat_map(|rows| rows.chunks_exact(row_bytes)).collect_vec();

@@ -1,9 +1,9 @@
 //! Filters and compresses the rows of a photo for a PNG, quickly. Begin with [`deflate_rows`].
 //!
-//! A filtered photo is nearly all noise, so a search for repeated strings gains little. Each block of
-//! rows gets a Huffman code of its own (RFC 1951, section 3.2.7), from a sample of its bytes. The only
-//! matches are runs of zeros that fill whole *groups* of 16 bytes, so the coder branches once for each
-//! group. All arithmetic is in integers, and every processor gives the same bytes.
+//! A filtered photo is nearly all noise, so a search for repeated strings gains little. Each block
+//! of rows gets a Huffman code of its own (RFC 1951, section 3.2.7), from a sample of its bytes.
+//! The only matches are runs of zeros that fill whole *groups* of 16 bytes, so the coder branches
+//! once for each group. All arithmetic is in integers, and every processor gives the same bytes.
 
 use itertools::{Itertools as _, izip};
 
@@ -15,7 +15,8 @@ const BLOCK_BYTES: usize = 128 * 1024;
 const GROUP_BYTES: usize = 16;
 /// The longest match has 258 bytes.
 const RUN_GROUPS_MAX: usize = 16;
-/// One group in this many is sampled. It is a prime, so that the sample does not follow the columns.
+/// One group in this many is sampled. It is a prime, so that the sample does not follow the
+/// columns.
 const SAMPLE_STEP: usize = 13;
 /// One row in this many chooses the filter of a block.
 const FILTER_SAMPLE_STEP: usize = 7;
@@ -24,7 +25,8 @@ const CODE_BITS_MAX: u8 = 14;
 const END_OF_BLOCK: usize = 256;
 /// The literals, the end of a block, and the lengths of matches up to 257.
 const SYMBOLS: usize = 285;
-/// More than the description of a code, the end of a block, and the 8 bytes that each write touches.
+/// More than the description of a code, the end of a block, and the 8 bytes that each write
+/// touches.
 const BLOCK_OVERHEAD_BYTES: usize = 256;
 
 /// A row filter of PNG, with its type byte.
@@ -39,11 +41,12 @@ enum RowFilter {
 /// An empty block of the fixed code, which ends a stream.
 pub(crate) const LAST_BLOCK: [u8; 2] = [0b011, 0];
 
-/// Compresses consecutive `rows`, which have the width and the channels of `shape`, and passes the deflate
-/// blocks to `write`. Returns the Adler-32 checksum of the filtered rows (RFC 1950, section 8.2).
+/// Compresses consecutive `rows`, which have the width and the channels of `shape`, and passes the
+/// deflate blocks to `write`. Returns the Adler-32 checksum of the filtered rows (RFC 1950, section
+/// 8.2).
 ///
-/// The blocks are hardly larger than the rows, whatever those hold. They end at a byte boundary, and need
-/// no earlier rows, so other rows may precede and follow them.
+/// The blocks are hardly larger than the rows, whatever those hold. They end at a byte boundary,
+/// and need no earlier rows, so other rows may precede and follow them.
 pub(crate) fn deflate_rows(shape: &Shape, rows: &[&[u8]], write: &mut dyn FnMut(&[u8])) -> u32 {
     let mut checksum = simd_adler32::Adler32::new();
     let mut scanlines = Vec::new();
@@ -79,7 +82,8 @@ fn best_filter(shape: &Shape, rows: &[&[u8]]) -> RowFilter {
     if by_sub < by_up { RowFilter::Sub } else { RowFilter::Up }
 }
 
-/// Replaces `scanlines` with the filtered `rows`. Without a row `above` it, the first one gets `Sub`.
+/// Replaces `scanlines` with the filtered `rows`. Without a row `above` it, the first one gets
+/// `Sub`.
 fn filter_rows<'a>(
     shape: &Shape,
     mut above: Option<&'a [u8]>,
@@ -152,8 +156,8 @@ fn run_groups(groups: &[[u8; GROUP_BYTES]]) -> usize {
     groups.iter().take(RUN_GROUPS_MAX).take_while(|group| is_zero(group)).count()
 }
 
-/// Estimates how often each symbol occurs in `scanlines`. No count is 0, because the sample may have
-/// missed any symbol.
+/// Estimates how often each symbol occurs in `scanlines`. No count is 0, because the sample may
+/// have missed any symbol.
 fn sample_counts(scanlines: &[u8]) -> [u32; SYMBOLS] {
     /// A sampled group of a run counts for its share of the run, so a literal counts for this much.
     const WEIGHT: u32 = RUN_GROUPS_MAX as u32;
@@ -241,8 +245,8 @@ impl HuffmanCode {
         Self(words)
     }
 
-    /// Writes a block with `scanlines` into `buffer`, and returns it. An empty stored block follows, which
-    /// ends at a byte boundary.
+    /// Writes a block with `scanlines` into `buffer`, and returns it. An empty stored block
+    /// follows, which ends at a byte boundary.
     fn write_block<'a>(&self, scanlines: &[u8], buffer: &'a mut Vec<u8>) -> &'a [u8] {
         buffer.resize(scanlines.len() * usize::from(CODE_BITS_MAX) / 8 + BLOCK_OVERHEAD_BYTES, 0);
         let length = vectorised(
@@ -265,7 +269,8 @@ impl HuffmanCode {
     fn write_header(&self, writer: &mut BitWriter) {
         /// Only the first is used, but some decoders reject an incomplete code.
         const DISTANCE_LENGTHS: [u32; 2] = [1, 1];
-        /// The code for the lengths has 19 symbols. The first three, which repeat a length, are unused.
+        /// The code for the lengths has 19 symbols. The first three, which repeat a length, are
+        /// unused.
         const LENGTH_SYMBOLS: u64 = 19;
         const NOT_LAST_AND_DYNAMIC: u64 = 0b100;
         writer.write(Bits { value: NOT_LAST_AND_DYNAMIC, count: 3 });
@@ -316,8 +321,8 @@ fn four_literals(bytes: &[u8], literal: impl Fn(u8) -> Bits) -> Bits {
     first.followed_by(literal(bytes[2]).followed_by(literal(bytes[3])))
 }
 
-/// Returns the depth of each leaf in the Huffman tree for these ascending weights. The inner nodes arise in
-/// ascending order too, so no heap is needed (van Leeuwen, 1976).
+/// Returns the depth of each leaf in the Huffman tree for these ascending weights. The inner nodes
+/// arise in ascending order too, so no heap is needed (van Leeuwen, 1976).
 fn leaf_depths(leaves: &[u32; SYMBOLS]) -> [u8; SYMBOLS] {
     const NODES: usize = 2 * SYMBOLS - 1;
     let mut weights = [u32::MAX; NODES];

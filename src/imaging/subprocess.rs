@@ -5,8 +5,9 @@
 //! limits its own resources before it reads the file. It writes a JSON `Response` and then the byte
 //! strings of the result to stdout, each with a length prefix.
 //!
-//! The child also enters the `sandbox` before it reads the file, and on Linux it ends with the thread
-//! that started it. With a path as a further argument, it checks its sandbox instead of decoding.
+//! The child also enters the `sandbox` before it reads the file, and on Linux it ends with the
+//! thread that started it. With a path as a further argument, it checks its sandbox instead of
+//! decoding.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;

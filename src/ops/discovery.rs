@@ -1,8 +1,8 @@
 //! Cluster discovery for the client commands. Start at [`SeedServers::discover`].
 //!
-//! A command begins with the nodes that the user has named, or else with those on this host. It notes who
-//! has told each address, from which [`Server::is_trusted`] follows. It uses the untrusted members as any
-//! visitor could.
+//! A command begins with the nodes that the user has named, or else with those on this host. It
+//! notes who has told each address, from which [`Server::is_trusted`] follows. It uses the
+//! untrusted members as any visitor could.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -72,8 +72,8 @@ fn roots_of(nodes: &[&LocalNode]) -> Option<RootCerts> {
     Some(roots)
 }
 
-/// Returns what to do about a `node` that runs on this host, and does not respond. Returns `None` for
-/// the node of another user.
+/// Returns what to do about a `node` that runs on this host, and does not respond. Returns `None`
+/// for the node of another user.
 fn running_node_advice(node: &LocalNode) -> Option<String> {
     if !node.is_trusted {
         return None;
@@ -214,8 +214,8 @@ impl SeedServers {
         }
     }
 
-    /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for a
-    /// slow link to a configured server.
+    /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for
+    /// a slow link to a configured server.
     ///
     /// # Errors
     /// No server responds, or the seeds belong to different clusters.
@@ -274,7 +274,8 @@ impl SeedServers {
         Some(self.with_credentials(servers).with_roots(roots).told_by(provenance))
     }
 
-    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then nodes that have peers.
+    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then nodes that have
+    /// peers.
     fn via_local_nodes(&self, timeout: Duration) -> Option<Cluster> {
         let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
@@ -284,7 +285,8 @@ impl SeedServers {
         Some(Cluster { local_nodes: all.into(), ..cluster })
     }
 
-    /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is still a member.
+    /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is
+    /// still a member.
     fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
         let node = local_node::last_saved()?;
         let peers = self.seeds_at(&node.peers, roots_of(&[&node]), Provenance::Hearsay)?;
@@ -320,7 +322,8 @@ impl SeedServers {
     }
 }
 
-/// Returns true if `status` is of the cluster of `local`, and its member list has the address of `local`.
+/// Returns true if `status` is of the cluster of `local`, and its member list has the address of
+/// `local`.
 fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
     let clusters = local.membership.as_ref().map(|it| it.cluster).zip(status.cluster_uuid);
     clusters.is_none_or(|(ours, theirs)| ours == theirs)
@@ -380,7 +383,8 @@ impl Cluster {
         }
     }
 
-    /// Queries the `seeds`, filters their responses with `accept`, then queries the remaining members.
+    /// Queries the `seeds`, filters their responses with `accept`, then queries the remaining
+    /// members.
     fn query(
         seeds: Servers,
         origin: SeedOrigin,
@@ -446,7 +450,8 @@ impl Cluster {
         })
     }
 
-    /// Returns true if `server` may say who the members are, who leads, and whether there is a quorum.
+    /// Returns true if `server` may say who the members are, who leads, and whether there is a
+    /// quorum.
     pub fn is_source(&self, server: &Server) -> bool {
         server.is_trusted() || self.seeds.iter().contains(server)
     }
@@ -536,8 +541,9 @@ impl Cluster {
         Some(server.told_by(provenance))
     }
 
-    /// Returns the node of this user that `server` stands for. The result has the address at which that
-    /// node listens, because a name such as `localhost` may also lead to the socket of another user.
+    /// Returns the node of this user that `server` stands for. The result has the address at which
+    /// that node listens, because a name such as `localhost` may also lead to the socket of another
+    /// user.
     pub fn own_node_at(&self, server: &Server) -> Option<Server> {
         let resolved = dns::cached(server.address()).iter().map(ToString::to_string).collect_vec();
         let is_server =
@@ -565,8 +571,8 @@ impl Cluster {
         matches!(self.origin, SeedOrigin::DefaultPorts) && self.contacted().next().is_none()
     }
 
-    /// Returns the usable nodes that sent a status, for test data only. If none did, returns the seeds,
-    /// because a proxy may block the status route but forward other requests.
+    /// Returns the usable nodes that sent a status, for test data only. If none did, returns the
+    /// seeds, because a proxy may block the status route but forward other requests.
     pub fn members(&self) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
         // A peer without a cluster has no ledger.
@@ -588,8 +594,8 @@ impl Cluster {
         trusted.ok_or_else(|| DiscoveryError::NotOwnNode { server: members.nth(0).to_string() })
     }
 
-    /// Drops those `servers` that keep their records from this host, unless all do. Without tokens, those
-    /// on other machines do.
+    /// Drops those `servers` that keep their records from this host, unless all do. Without tokens,
+    /// those on other machines do.
     fn readable(&self, servers: &Servers) -> Servers {
         if servers.len() == 1 || self.has_tokens() {
             return servers.clone();
@@ -615,8 +621,8 @@ impl Cluster {
         self.or_named(servers.filter(has_quorum), servers.clone())
     }
 
-    /// Returns the `suitable` servers. But a user who has named only unsuitable ones means them, and gets
-    /// `with_named`.
+    /// Returns the `suitable` servers. But a user who has named only unsuitable ones means them,
+    /// and gets `with_named`.
     fn or_named(&self, suitable: Servers, with_named: Servers) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().contains(server);
         match self.origin {
@@ -681,8 +687,8 @@ impl Cluster {
         })
     }
 
-    /// Collects what `status` shows and explains. If no source responds, asks the peers that `known`
-    /// remembers.
+    /// Collects what `status` shows and explains. If no source responds, asks the peers that
+    /// `known` remembers.
     pub fn observe(&self, known: &Self, timeout: Duration) -> Observations {
         let failures = self.failures.iter().map(|(_, error)| Err(error.clone()));
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
@@ -741,7 +747,8 @@ impl Cluster {
         members.into_iter().filter_map(port).collect()
     }
 
-    /// Says why no source has sent a status, and what to do. `is_verified` is false if other nodes have.
+    /// Says why no source has sent a status, and what to do. `is_verified` is false if other nodes
+    /// have.
     fn explain_no_source(&self, is_verified: bool) -> String {
         if self.is_absent() {
             return not_found();
@@ -778,8 +785,8 @@ impl Cluster {
         format!("{}. {advice}", errors().join("; "))
     }
 
-    /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if there
-    /// are no such peers.
+    /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if
+    /// there are no such peers.
     fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
         let peers: Vec<Server> = match &self.origin {
             SeedOrigin::StoppedNode(node) => node.peers.iter().flat_map(|it| it.parse()).collect(),
@@ -826,7 +833,8 @@ impl Cluster {
         Ok(self.with_own_roots(self.readable(&self.trusted()?)).with_relays(relays))
     }
 
-    /// Makes HTTPS `servers` accept the certificates of the user's nodes, so that these can be relays.
+    /// Makes HTTPS `servers` accept the certificates of the user's nodes, so that these can be
+    /// relays.
     fn with_own_roots(&self, servers: Servers) -> Servers {
         if !servers.iter().any(Server::has_tls) {
             return servers;
@@ -835,8 +843,8 @@ impl Cluster {
         servers.with_roots(RootCerts::pinned(own.filter_map(|node| node.certificate.clone())))
     }
 
-    /// Returns the members on this host that accept this user's admin requests. Those of another user count
-    /// only if there are no others.
+    /// Returns the members on this host that accept this user's admin requests. Those of another
+    /// user count only if there are no others.
     fn relays(&self) -> Vec<AdminRelay> {
         let candidate = |node: &LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
@@ -848,7 +856,8 @@ impl Cluster {
             if self.contacted().contains(&local) {
                 return Some((local, token));
             }
-            // Any local user can pose as a node. Use the address only if it is that of a member on this host.
+            // Any local user can pose as a node. Use the address only if it is that of a member on
+            // this host.
             let listed = self.server_at(&node.advertise)?;
             let is_here = listed.is_on_this_machine();
             if is_here && has_member(self.best()?, node) { Some((listed, token)) } else { None }
@@ -900,8 +909,8 @@ impl Cluster {
     /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.
     ///
     /// # Errors
-    /// The cluster would lose its quorum and `allow_outage` is false, this host cannot reach a voter, or
-    /// the user has no admin token.
+    /// The cluster would lose its quorum and `allow_outage` is false, this host cannot reach a
+    /// voter, or the user has no admin token.
     pub fn fault_targets(&self, allow_outage: bool) -> Result<Servers, DiscoveryError> {
         let status = self.status()?;
         let voters = status.nodes.iter().filter(|node| node.voter);
@@ -987,8 +996,8 @@ mod tests {
     const OTHER: &str = "http://203.0.113.3:8081";
     const SECURE: &str = "https://203.0.113.4:8081";
 
-    /// Returns a cluster whose seeds are the `named` nodes, or else the first one. Each node is a URL, and
-    /// whether it has a quorum.
+    /// Returns a cluster whose seeds are the `named` nodes, or else the first one. Each node is a
+    /// URL, and whether it has a quorum.
     fn cluster(nodes: &[(&str, bool)], named: &[&str]) -> Cluster {
         let mut cluster = match named.join(",").parse() {
             Ok(seeds) => Cluster::new(seeds, SeedOrigin::Named),

@@ -50,8 +50,8 @@ pub fn address(node: &NodeStatus, port: u16) -> String {
     Endpoint { host: node.ip.clone(), port }.to_string()
 }
 
-/// Combines the status responses of all servers into one report. The members, the quorum and the leader
-/// come from `best`, which is one of those responses.
+/// Combines the status responses of all servers into one report. The members, the quorum and the
+/// leader come from `best`, which is one of those responses.
 pub fn assess(best: Option<&ClusterStatus>, results: &[StatusResult]) -> HealthReport {
     let statuses: Vec<&ClusterStatus> = results.iter().flatten().collect();
     let errors = results.iter().filter_map(|result| result.as_ref().err());
@@ -69,8 +69,9 @@ pub fn assess(best: Option<&ClusterStatus>, results: &[StatusResult]) -> HealthR
     }
 }
 
-/// Like [`assess`], for responses that any device may have sent. The report has none of their texts, and
-/// nothing that would lead to advice. It is never healthy, because the user's own node is missing.
+/// Like [`assess`], for responses that any device may have sent. The report has none of their
+/// texts, and nothing that would lead to advice. It is never healthy, because the user's own node
+/// is missing.
 pub fn assess_unverified(results: Vec<StatusResult>) -> HealthReport {
     let strip = |result: StatusResult| match result {
         Ok(status) => Ok(without_text(status)),
@@ -133,7 +134,8 @@ pub fn most_current<'a>(
     })
 }
 
-/// Returns the overall health. The other `statuses` can make it worse than `best` says, but no better.
+/// Returns the overall health. The other `statuses` can make it worse than `best` says, but no
+/// better.
 fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
     let settled = || best.healthy && statuses.iter().all(|status| status.quorum);
     if has_conflict(statuses) {
@@ -147,8 +149,8 @@ fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
     }
 }
 
-/// Returns the members that any of `statuses` reports as having lost their data. Only the nodes that an
-/// empty node has asked know of that.
+/// Returns the members that any of `statuses` reports as having lost their data. Only the nodes
+/// that an empty node has asked know of that.
 pub fn lost_data(statuses: &[&ClusterStatus]) -> Vec<NodeName> {
     statuses.iter().flat_map(|status| &status.lost_data).unique().cloned().collect()
 }

@@ -1,4 +1,5 @@
-//! A failover as the reports of `kill-leader`, the drill and `bench` have it. Begin with [`Measurement`].
+//! A failover as the reports of `kill-leader`, the drill and `bench` have it. Begin with
+//! [`Measurement`].
 
 use serde::{Serialize, Serializer};
 use stegcluster_api::failover::{Arrow, Lane, Step, Timeline, Times};

@@ -34,8 +34,8 @@ mod imp {
     #[cfg(not(target_os = "linux"))]
     const STEADY_CLOCK: ClockId = ClockId::Monotonic;
 
-    /// Returns the time on a clock that does not jump. Unlike [`now`](super::now), it also runs while a
-    /// laptop sleeps. Its zero is arbitrary.
+    /// Returns the time on a clock that does not jump. Unlike [`now`](super::now), it also runs
+    /// while a laptop sleeps. Its zero is arbitrary.
     pub fn steady() -> Duration {
         Duration::try_from(clock_gettime(STEADY_CLOCK)).unwrap_or_default()
     }

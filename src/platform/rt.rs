@@ -23,8 +23,8 @@ pub fn sleep_blocking(duration: Duration) {
     let _ = never.recv_timeout(duration);
 }
 
-/// Makes the current thread nicer than the main thread, by `niceness`. This works only on Linux, where
-/// each thread has a priority of its own.
+/// Makes the current thread nicer than the main thread, by `niceness`. This works only on Linux,
+/// where each thread has a priority of its own.
 #[cfg(target_os = "linux")]
 pub fn lower_priority(niceness: i32) {
     use rustix::process::{getpid, getpriority_process, setpriority_process};

@@ -1,9 +1,9 @@
-//! Draws a failover as a space-time diagram (Lamport, "Time, clocks, and the ordering of events in a
-//! distributed system", 1978). Begin with [`diagram`].
+//! Draws a failover as a space-time diagram (Lamport, "Time, clocks, and the ordering of events in
+//! a distributed system", 1978). Begin with [`diagram`].
 //!
 //! Each node has a lane, and time runs downwards. Time is not to scale: an election takes a few
-//! milliseconds, and the wait before it may take a hundred times as long. Instead, each moment gets the
-//! room that its labels need.
+//! milliseconds, and the wait before it may take a hundred times as long. Instead, each moment gets
+//! the room that its labels need.
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
@@ -40,11 +40,11 @@ const NAME_CHARS_MAX: usize = 16;
 const PAPER: &str = "#fff";
 const PAUSE_COLOUR: &str = "#e69f00";
 
-/// Returns `timeline` as an `<svg>` element without styles, whose text is escaped. Lines and text have
-/// the colour of the surrounding text.
+/// Returns `timeline` as an `<svg>` element without styles, whose text is escaped. Lines and text
+/// have the colour of the surrounding text.
 ///
-/// For a replay, each step has an element of the class `step`. Its `data-y` is the height in the view box
-/// up to which the diagram shows that step.
+/// For a replay, each step has an element of the class `step`. Its `data-y` is the height in the
+/// view box up to which the diagram shows that step.
 pub fn diagram(timeline: &Timeline) -> Markup {
     let layout = Layout::new(timeline);
     let width = layout.width;
@@ -84,8 +84,8 @@ struct ArrowLabel<'a> {
     line: i32,
 }
 
-/// Labels only the first of a node's failed probes. Of the messages of one kind that a node sends at
-/// once, it labels only one.
+/// Labels only the first of a node's failed probes. Of the messages of one kind that a node sends
+/// at once, it labels only one.
 fn arrow_labels(arrows: &[Arrow]) -> Vec<ArrowLabel<'_>> {
     let mut labels: Vec<ArrowLabel<'_>> = Vec::new();
     for arrow in arrows {

@@ -36,8 +36,8 @@ pub fn facts(caption: Option<&str>, rows: &[(&str, impl AsRef<str>)]) -> Markup 
     }
 }
 
-/// Keeps `chars_max` characters of `name`, and replaces the others with an ellipsis. It cuts the middle,
-/// because similar names often differ only at the end.
+/// Keeps `chars_max` characters of `name`, and replaces the others with an ellipsis. It cuts the
+/// middle, because similar names often differ only at the end.
 pub(crate) fn shortened(name: &str, chars_max: usize) -> String {
     let chars: Vec<char> = name.chars().collect();
     if chars.len() <= chars_max {

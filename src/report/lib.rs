@@ -1,6 +1,6 @@
-//! Words the result of a trace, and draws a failover. The command line and the node share this code, so
-//! that both show the same. Begin with [`summary`] for the text of a trace, [`Report`] for its web page, and
-//! [`diagram()`] for a failover.
+//! Words the result of a trace, and draws a failover. The command line and the node share this
+//! code, so that both show the same. Begin with [`summary`] for the text of a trace, [`Report`] for
+//! its web page, and [`diagram()`] for a failover.
 
 #![warn(missing_docs)]
 

@@ -98,7 +98,8 @@ pub struct Event {
     pub description: String,
 }
 
-/// One CSS pixel in the units of the view box, which all lengths below use. `plotters` rounds to them.
+/// One CSS pixel in the units of the view box, which all lengths below use. `plotters` rounds to
+/// them.
 const PX: i32 = 4;
 /// The width of the page's text on a desktop, and on a phone.
 const WIDE: i32 = 896 * PX;
@@ -219,8 +220,8 @@ impl Ranged for AxisScale {
 }
 
 impl Figure {
-    /// Returns the title, the legend, and the plot in two widths, of which the page's style shows one.
-    /// All text is escaped.
+    /// Returns the title, the legend, and the plot in two widths, of which the page's style shows
+    /// one. All text is escaped.
     pub fn html(&self) -> Markup {
         html! {
             div class="legend" {
@@ -292,8 +293,8 @@ struct Label {
     span: Range<i32>,
 }
 
-/// Centres a label on each event, in one row that is `width` long. `position` maps an x to that row.
-/// If the descriptions do not all fit, returns the numbers, without those that would overlap.
+/// Centres a label on each event, in one row that is `width` long. `position` maps an x to that
+/// row. If the descriptions do not all fit, returns the numbers, without those that would overlap.
 fn labels(events: &[Event], width: i32, position: impl Fn(f64) -> i32) -> Vec<Label> {
     let place = |text: fn(&Event) -> String| {
         let mut placed: Vec<Label> = Vec::new();

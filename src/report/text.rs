@@ -42,7 +42,8 @@ impl Entry {
 }
 
 impl Summary {
-    /// Returns the lines for a terminal. The details are indented, except for those of the first entry.
+    /// Returns the lines for a terminal. The details are indented, except for those of the first
+    /// entry.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (index, entry) in self.entries.iter().enumerate() {
@@ -204,8 +205,8 @@ impl ProvedFinding<'_> {
         self.copies.iter().any(|view| view.record.id == score.record)
     }
 
-    /// Returns what the names do not prove. In a chain, each copy has an image of its own, and the weakest
-    /// evidence counts.
+    /// Returns what the names do not prove. In a chain, each copy has an image of its own, and the
+    /// weakest evidence counts.
     fn caveat(&self, response: &TraceResponse) -> String {
         let is_own = |image: &&TracedImage| image.named().any(|score| self.has(score));
         caveat(&response.images.iter().filter(is_own).collect_vec())

@@ -1,4 +1,5 @@
-//! Gzips the dashboard's assets, and the reader if the variable `STEGCLUSTER_READER` names its file.
+//! Gzips the dashboard's assets, and the reader if the variable `STEGCLUSTER_READER` names its
+//! file.
 
 use std::error::Error;
 use std::io::Write;

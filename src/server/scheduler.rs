@@ -6,10 +6,10 @@
 //!
 //! Three rules protect the node's own user from *visitors*, the clients on other machines:
 //! 1. Both have threads of their own, so the kernel divides the cores between them.
-//! 2. Visitors together get half of each budget. Only a job may be larger, and it is then the only one
-//!    of all visitors. So a small node still marks a photo for another machine.
-//! 3. A visitor that has held memory for long is disconnected when it is in the way of the own user.
-//!    Otherwise a slow image could block a photo that needs more than the other half.
+//! 2. Visitors together get half of each budget. Only a job may be larger, and it is then the only
+//!    one of all visitors. So a small node still marks a photo for another machine.
+//! 3. A visitor that has held memory for long is disconnected when it is in the way of the own
+//!    user. Otherwise a slow image could block a photo that needs more than the other half.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -33,8 +33,8 @@ use tokio_util::task::AbortOnDropHandle;
 const CODEC_NICENESS: i32 = 10;
 /// The memory that one permit of a [`Budget`] stands for.
 const PERMIT_BYTES: u64 = 1024;
-/// A visitor is safe from eviction for a sixth of the queue's timeout. The own user may wait for that
-/// once for each job ahead of it, and should still be served in time.
+/// A visitor is safe from eviction for a sixth of the queue's timeout. The own user may wait for
+/// that once for each job ahead of it, and should still be served in time.
 const GRACE_DIVISOR: u32 = 6;
 /// How often the waiting own user looks for visitors whose grace has ended.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
@@ -73,7 +73,8 @@ pub struct Scheduler {
     pub bodies: Budget,
     /// Memory for the buffers of jobs, and for their responses.
     pub jobs: Budget,
-    /// Memory for pages of the ledger. No flood of images delays the read with which a command begins.
+    /// Memory for pages of the ledger. No flood of images delays the read with which a command
+    /// begins.
     pub pages: Budget,
     own_threads: Arc<Semaphore>,
     visitor_threads: Arc<Semaphore>,
@@ -119,7 +120,8 @@ impl Scheduler {
                 }
             })?;
         }
-        // Bodies get a quarter. A small node gives them up to half, so that the largest secret fits.
+        // Bodies get a quarter. A small node gives them up to half, so that the largest secret
+        // fits.
         let body_bytes = (memory_bytes / 4).max(SECRET_BYTES_MAX.min(memory_bytes / 2));
         let budget = |bytes| Budget::new(bytes, queue_timeout, rt.clone());
         Ok(Arc::new(Self {
@@ -135,8 +137,8 @@ impl Scheduler {
         }))
     }
 
-    /// Runs `job` on a codec thread, once that and `bytes` of memory are free. The job may shrink its
-    /// [`Reservation`], and return it with the result.
+    /// Runs `job` on a codec thread, once that and `bytes` of memory are free. The job may shrink
+    /// its [`Reservation`], and return it with the result.
     ///
     /// # Errors
     /// See [`SchedulerError`].
@@ -222,8 +224,8 @@ impl Drop for CancelOnDrop {
 pub struct Budget {
     bytes: AtomicU64,
     all: Arc<Semaphore>,
-    /// A request first takes its memory from the share of its side, and only then from `all`. So whoever
-    /// waits for `all` waits for the other side.
+    /// A request first takes its memory from the share of its side, and only then from `all`. So
+    /// whoever waits for `all` waits for the other side.
     own_share: Arc<Semaphore>,
     visitor_share: Arc<Semaphore>,
     visitor_share_bytes: u64,

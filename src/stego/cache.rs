@@ -21,7 +21,8 @@ use super::safety::{NoSafeSize, SafeSize, pixels};
 const TAIL_STEPS_MIN: u32 = 8;
 /// A graphic uses a cached tail only if the top rows are at most this part of it.
 const GRAPHIC_TOP_DIVISOR: u32 = 32;
-/// A smaller image is treated like a graphic, because the descriptions of two codes would enlarge it.
+/// A smaller image is treated like a graphic, because the descriptions of two codes would enlarge
+/// it.
 const PHOTO_BYTES_MIN: usize = 128 * 1024;
 
 /// A decoded, upright cover.
@@ -114,7 +115,8 @@ impl PixelCover {
         })
     }
 
-    /// Returns the [`Self::safe_size`] that an embed with a passphrase has, without caching anything.
+    /// Returns the [`Self::safe_size`] that an embed with a passphrase has, without caching
+    /// anything.
     pub fn safe_size_uncached(&self) -> SafeSize {
         let cache = CoverCache::new(0);
         let grey = self.as_grey(&cache);

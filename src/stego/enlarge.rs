@@ -156,7 +156,8 @@ pub fn steps_between(cover: &[u8], image: Shape) -> Result<Option<u32>> {
     Ok(possible.find(|(_, shape)| is_same(shape)).map(|(steps, _)| steps))
 }
 
-/// Doubles the shorter side until the area is large enough, and removes the rows that are left over.
+/// Doubles the shorter side until the area is large enough, and removes the rows that are left
+/// over.
 fn enlarged(mut shape: Shape, steps: u32) -> Shape {
     let doublings = steps.div_ceil(STEPS_PER_DOUBLING);
     for _ in 0..doublings {

@@ -60,12 +60,12 @@ impl EmbedOutcome {
 }
 
 impl Codec {
-    /// Describes the cover for [`Self::plan`], if the cache has what this embed needs of it. Otherwise
-    /// the caller must read the cover's header.
+    /// Describes the cover for [`Self::plan`], if the cache has what this embed needs of it.
+    /// Otherwise the caller must read the cover's header.
     pub fn cached_cover(&self, params: &EmbedParams<'_>, options: JobOptions) -> Option<ImageInfo> {
         let cover = self.probe_cached(&params.cover)?;
-        // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed uses
-        // no cache.
+        // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed
+        // uses no cache.
         let is_jpeg = options.method_for(params, &cover) == Ok(Method::Jpeg);
         if options.robust || is_jpeg && !cover.dct_cached { None } else { Some(cover) }
     }
@@ -85,8 +85,8 @@ impl Codec {
     /// Runs `job`, which was planned for these `params`.
     ///
     /// Unlike that of [`Self::embed`], the result depends on `params.seed` with every method: `lsb`
-    /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's hash
-    /// then confirms no guess about the other parameters.
+    /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's
+    /// hash then confirms no guess about the other parameters.
     ///
     /// # Errors
     /// See [`Self::embed`] and [`embed_robust`].

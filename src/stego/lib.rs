@@ -112,8 +112,8 @@ pub struct EmbedParams<'a> {
     /// If given, the secret is encrypted and authenticated. With `adaptive` the
     /// passphrase also decides where in the image the payload is.
     pub passphrase: Option<&'a Passphrase>,
-    /// `None` means `jpeg` for JPEG output (see [`defaults_to_jpeg`]). For a PNG it means `adaptive`
-    /// with a passphrase and `lsb` without.
+    /// `None` means `jpeg` for JPEG output (see [`defaults_to_jpeg`]). For a PNG it means
+    /// `adaptive` with a passphrase and `lsb` without.
     pub method: Option<Method>,
     /// The format of the stego image. It must agree with `method`, if that is given.
     pub format: OutputFormat,
@@ -131,8 +131,8 @@ pub struct EmbedParams<'a> {
 }
 
 impl EmbedParams<'_> {
-    /// Returns true if grey covers should stay grey, and blank areas blank. That cannot hide an open
-    /// payload, nor the changes to a public cover.
+    /// Returns true if grey covers should stay grey, and blank areas blank. That cannot hide an
+    /// open payload, nor the changes to a public cover.
     fn keeps_structure(&self) -> bool {
         self.passphrase.is_some() && !self.is_common
     }
@@ -155,7 +155,8 @@ pub struct StegoImage {
 }
 
 impl StegoImage {
-    /// Adds a warning if the file has a GPS position, or has free text although its location was removed.
+    /// Adds a warning if the file has a GPS position, or has free text although its location was
+    /// removed.
     fn with_location_warnings(mut self, policy: MetadataPolicy) -> Self {
         // A PNG has no metadata unless that was requested, so it is not worth reading.
         let may_have_metadata = policy == MetadataPolicy::Keep || self.method == Method::Jpeg;
@@ -278,8 +279,9 @@ impl Codec {
         self.extract_from_file(ImageFile::open(image)?, passphrase, &mut |_| true)
     }
 
-    /// Like [`Self::extract`], for a file whose header was read already, and with a memory budget for
-    /// decompression. Calls `reserve` with the number of additional bytes before each allocation.
+    /// Like [`Self::extract`], for a file whose header was read already, and with a memory budget
+    /// for decompression. Calls `reserve` with the number of additional bytes before each
+    /// allocation.
     ///
     /// # Errors
     /// Also [`StegoError::OutOfMemory`] if `reserve` returns false.

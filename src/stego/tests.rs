@@ -1701,8 +1701,8 @@ mod suite {
     fn truncated_or_corrupt_other_formats_are_handled() {
         for (name, file) in fuzz_seeds() {
             assert_handled(&name, &file);
-            // Only JPEG has several parsers. For the other formats, the readers call the same decoder,
-            // so they take turns.
+            // Only JPEG has several parsers. For the other formats, the readers call the same
+            // decoder, so they take turns.
             let readers_per_file = if name.ends_with("jpg") { READERS.len() } else { 1 };
             let mut readers = READERS.iter().cycle();
             let mut check = |file: &[u8]| {

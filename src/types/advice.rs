@@ -1,5 +1,5 @@
-//! Warnings and remedies as data. A message states a fact, and names no flag and no control. Each client
-//! words a [`Remedy`] for its own users.
+//! Warnings and remedies as data. A message states a fact, and names no flag and no control. Each
+//! client words a [`Remedy`] for its own users.
 
 use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 /// A change of the request that helps.
 /// - `keep_location`: Set `metadata` to `all`.
-/// - `remove_location`: Set `metadata` to `no-location`. That also removes the camera data and the thumbnail.
+/// - `remove_location`: Set `metadata` to `no-location`. That also removes the camera data and the
+///   thumbnail.
 /// - `remove_metadata`: Set `metadata` to `none`.
 /// - `fill_white`, `fill_black`: Set `background` to that colour.
 /// - `fill`: Set `background` to either colour.

@@ -9,7 +9,8 @@ use crate::{Digest, Warning, display_as_json};
 
 /// The embedding method.
 /// - `lsb`: Replaces the least significant bits, in order.
-/// - `spread`: Only in the records and images of version 0.5.0 and older. It is read, but not written.
+/// - `spread`: Only in the records and images of version 0.5.0 and older. It is read, but not
+///   written.
 /// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
 /// - `jpeg`: Changes DCT coefficients, and returns a JPEG (syndrome-trellis codes with J-UNIWARD
 ///   costs, or SI-UNIWARD for a cover in another format).

@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 use crate::display_as_json;
 
 /// The requested format of a watermarked copy.
-/// - `auto`: A lossless image becomes a PNG. A lossy one becomes a WebP if it is a WebP or an AVIF, or has an
-///   alpha channel, and else a JPEG.
+/// - `auto`: A lossless image becomes a PNG. A lossy one becomes a WebP if it is a WebP or an AVIF,
+///   or has an alpha channel, and else a JPEG.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(missing_docs, reason = "OpenAPI shows only the list above")]
@@ -67,7 +67,8 @@ impl Metadata {
         if keep { Self::All } else { Self::None }
     }
 
-    /// Returns `keep_metadata` for the record of a watermarked copy, whose default is `no-location`.
+    /// Returns `keep_metadata` for the record of a watermarked copy, whose default is
+    /// `no-location`.
     pub fn to_keep(self) -> Option<bool> {
         match self {
             Self::All => Some(true),

@@ -44,7 +44,8 @@
 //! - A *pattern unit*, or *unit*, is a length that scales with the image: every original has an
 //!   area of 1,024² units. Its rectangle in units is its *frame*.
 //! - The fingerprint has a *fine band* and a *low band* of frequencies.
-//! - A *page* is an image of dark text or lines on light paper. Their *strokes* carry the watermark.
+//! - A *page* is an image of dark text or lines on light paper. Their *strokes* carry the
+//!   watermark.
 //! - A *warp* is a 2 × 2 matrix from the pixels of a suspect image to units.
 //! - Detection is *blind* without the original, and *informed* with it.
 //!

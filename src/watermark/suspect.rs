@@ -85,7 +85,8 @@ fn shown_luma(image: Image) -> Image {
     }
 }
 
-/// Like [`decode_for_detection`], and also returns the chroma, unless a JPEG is too corrupt for that.
+/// Like [`decode_for_detection`], and also returns the chroma, unless a JPEG is too corrupt for
+/// that.
 ///
 /// # Errors
 /// The image cannot be decoded.

@@ -1,4 +1,5 @@
-//! Selects what mattered in a failover, and makes the timeline of it. Begin with [`Timeline::of_election`].
+//! Selects what mattered in a failover, and makes the timeline of it. Begin with
+//! [`Timeline::of_election`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,8 +34,9 @@ pub fn elections(histories: &[AlignedHistory]) -> BTreeMap<u64, &NodeName> {
 }
 
 impl Timeline {
-    /// Returns the timeline of the election of `term`. Returns `None` if the nodes know of no earlier leader,
-    /// or of nothing that happened to it. A node that has restarted may have several `histories`.
+    /// Returns the timeline of the election of `term`. Returns `None` if the nodes know of no
+    /// earlier leader, or of nothing that happened to it. A node that has restarted may have
+    /// several `histories`.
     pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
         let (&old_term, _) = elections(histories).range(..term).next_back()?;
         let mut draft = Draft::new(histories, &(old_term..=term))?;
@@ -47,10 +49,11 @@ impl Timeline {
         Some(draft.finish(fault, None))
     }
 
-    /// Like [`Self::of_election`], for all elections after `old_term`, and with the pause that a probe has seen.
+    /// Like [`Self::of_election`], for all elections after `old_term`, and with the pause that a
+    /// probe has seen.
     ///
-    /// `acks_ms` says when each write of the probe was acknowledged, on the observer's clock, from before
-    /// the fault on. It is empty if writes did not resume.
+    /// `acks_ms` says when each write of the probe was acknowledged, on the observer's clock, from
+    /// before the fault on. It is empty if writes did not resume.
     pub fn with_probe(
         old_term: u64,
         histories: &[AlignedHistory],
@@ -141,8 +144,8 @@ impl<'a> Draft<'a> {
 
     /// Returns what happened to the old leader, and when.
     ///
-    /// The time comes from the clock of the next leader, like that of its victory. So the time of the
-    /// election does not depend on how an observer has aligned the clocks.
+    /// The time comes from the clock of the next leader, like that of its victory. So the time of
+    /// the election does not depend on how an observer has aligned the clocks.
     fn find_fault(&self) -> Option<Fault<'a>> {
         let election = *self.elections.first()?;
         let transfer = self.exchanges(MessageKind::Transfer, self.old_term).next();
@@ -169,7 +172,8 @@ impl<'a> Draft<'a> {
                 && !(it.cause.is_silent() && transfer.is_some())
         });
         let (cause, at_ms) = match (recorded, suspicion) {
-            // Only the old leader has recorded this fault, and no message ties its clock to the others.
+            // Only the old leader has recorded this fault, and no message ties its clock to the
+            // others.
             (Some(fault), Some(probe))
                 if fault.cause.is_silent()
                     && !probe.is_refused
@@ -187,8 +191,8 @@ impl<'a> Draft<'a> {
         Some(Fault { node: self.old_leader, cause, at_ms: at_ms.min(effect_ms) })
     }
 
-    /// Returns the last thing that an operator did to the old leader before `election`, unless it was undone
-    /// before its first effect at `effect_ms`.
+    /// Returns the last thing that an operator did to the old leader before `election`, unless it
+    /// was undone before its first effect at `effect_ms`.
     fn recorded_fault(&self, election: Election<'a>, effect_ms: f64) -> Option<Fault<'a>> {
         let node = self.old_leader;
         let mut records: Vec<(&NodeName, Fault<'a>)> = Vec::new();
@@ -221,8 +225,9 @@ impl<'a> Draft<'a> {
         Some(fault)
     }
 
-    /// Returns how far the aligned clock of `voter` is ahead of the winner's. Like NTP, this assumes that
-    /// the request for its vote took as long as the response. Returns 0 without such a request.
+    /// Returns how far the aligned clock of `voter` is ahead of the winner's. Like NTP, this
+    /// assumes that the request for its vote took as long as the response. Returns 0 without such a
+    /// request.
     fn clock_error_ms(&self, voter: &NodeName, election: Election<'a>) -> f64 {
         let mut votes = self.exchanges(MessageKind::Vote, election.term);
         let Some(vote) = votes.find(|it| it.from == election.leader && it.to == voter) else {
@@ -301,9 +306,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the longest of the `gaps` that began before the next leader's first commit. If `fault`
-    /// keeps the old leader from committing, the pause lasts at least from then until a follower has
-    /// stored the next leader's first entry.
+    /// Returns the longest of the `gaps` that began before the next leader's first commit. If
+    /// `fault` keeps the old leader from committing, the pause lasts at least from then until a
+    /// follower has stored the next leader's first entry.
     fn election_pause(&self, gaps: &[Pause], fault: Fault<'_>) -> Option<Pause> {
         let election = self.elections.first()?;
         let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
@@ -319,8 +324,9 @@ impl<'a> Draft<'a> {
         Some(pause)
     }
 
-    /// Returns when a follower first had the winner's first entry, or else when `election` was won. The
-    /// winner acknowledges no write before that. It may do so just before it records its first commit.
+    /// Returns when a follower first had the winner's first entry, or else when `election` was won.
+    /// The winner acknowledges no write before that. It may do so just before it records its first
+    /// commit.
     fn first_stored_ms(&self, election: Election<'_>) -> f64 {
         let entries = self.exchanges(MessageKind::FirstEntry, election.term);
         let stored_ms = entries.map(|it| it.replied_ms).reduce(f64::min).unwrap_or(election.won_ms);
@@ -396,7 +402,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Adds all votes after `previous_term` until `election`, and its result. Returns when it was won.
+    /// Adds all votes after `previous_term` until `election`, and its result. Returns when it was
+    /// won.
     fn add_votes(
         &mut self,
         election: Election<'a>,
@@ -440,7 +447,8 @@ impl<'a> Draft<'a> {
         won_ms
     }
 
-    /// Adds the first entry of the winner's term. Returns when it was committed, at the latest `latest_ms`.
+    /// Adds the first entry of the winner's term. Returns when it was committed, at the latest
+    /// `latest_ms`.
     fn add_first_commit(
         &mut self,
         election: Election<'a>,
@@ -452,7 +460,8 @@ impl<'a> Draft<'a> {
         let commit_ms = clamp(recorded_ms, &(won_ms..=latest_ms));
         let entries: Vec<Exchange<'a>> = self.exchanges(MessageKind::FirstEntry, term).collect();
         for (rank, entry) in entries.into_iter().enumerate() {
-            // The commit needed at least one follower. Those that responded after it did not matter.
+            // The commit needed at least one follower. Those that responded after it did not
+            // matter.
             if rank == 0 || entry.replied_ms <= recorded_ms {
                 let it = entry.map_times(|at_ms| clamp(at_ms, &(won_ms..=commit_ms)));
                 self.add_exchange(it, ArrowKind::FirstEntry, ArrowKind::Acknowledgement);
@@ -578,8 +587,8 @@ fn election<'a>(merged: &Merged<'a>, term: u64, leader: &'a NodeName) -> Option<
     Some(Election { term, leader, began_ms, won_ms })
 }
 
-/// Returns the gaps between `acks_ms` that end after `fault_ms`. Without an earlier acknowledgement, the
-/// first gap begins at the fault.
+/// Returns the gaps between `acks_ms` that end after `fault_ms`. Without an earlier
+/// acknowledgement, the first gap begins at the fault.
 fn gaps(acks_ms: &[f64], fault_ms: f64) -> Vec<Pause> {
     let (before, mut after): (Vec<f64>, Vec<f64>) =
         acks_ms.iter().partition(|at_ms| **at_ms <= fault_ms);

@@ -1,9 +1,9 @@
 //! Puts the observations of all nodes on one clock, on which no message arrives before it was sent.
 //! Begin with [`merge`].
 //!
-//! An observer knows each node's clock only to half a round trip, and a failover may take less. But a
-//! request that both nodes have recorded bounds the offset between them from both sides (Duda et al.,
-//! "Estimating global time in distributed systems", 1987).
+//! An observer knows each node's clock only to half a round trip, and a failover may take less. But
+//! a request that both nodes have recorded bounds the offset between them from both sides (Duda et
+//! al., "Estimating global time in distributed systems", 1987).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -114,8 +114,9 @@ pub(super) fn merge<'a>(
     merged
 }
 
-/// Returns the observations of `terms`, without the stale ones of the first term. That term may have lasted
-/// for days, in which the clocks have drifted, and probes have failed without consequences.
+/// Returns the observations of `terms`, without the stale ones of the first term. That term may
+/// have lasted for days, in which the clocks have drifted, and probes have failed without
+/// consequences.
 fn relevant<'a>(
     history: &'a NodeHistory,
     terms: &RangeInclusive<u64>,
@@ -155,8 +156,8 @@ fn halves<'a>(histories: &'a [AlignedHistory], terms: &RangeInclusive<u64>) -> V
     halves
 }
 
-/// Gives each sender's record the nearest receiver's record that fits into it. A hedged request arrives
-/// twice, so a receiver's record is dropped if a sender has recorded that kind of request.
+/// Gives each sender's record the nearest receiver's record that fits into it. A hedged request
+/// arrives twice, so a receiver's record is dropped if a sender has recorded that kind of request.
 fn pair<'a>(halves: Vec<Half<'a>>, offsets: &[f64]) -> Vec<Pairing<'a>> {
     let (senders, receivers): (Vec<Half<'a>>, Vec<Half<'a>>) =
         halves.into_iter().partition(|half| half.side == Side::Sender);
@@ -191,8 +192,9 @@ fn pair<'a>(halves: Vec<Half<'a>>, offsets: &[f64]) -> Vec<Pairing<'a>> {
     pairings
 }
 
-/// Moves clocks forward until each receiver's record lies within its sender's. This is the Bellman-Ford
-/// algorithm for a system of difference constraints. Without a solution, it only gets near one.
+/// Moves clocks forward until each receiver's record lies within its sender's. This is the
+/// Bellman-Ford algorithm for a system of difference constraints. Without a solution, it only gets
+/// near one.
 fn correct(offsets: &mut [f64], pairings: &[Pairing<'_>]) {
     for _ in 0..offsets.len() {
         for pairing in pairings {
@@ -205,11 +207,11 @@ fn correct(offsets: &mut [f64], pairings: &[Pairing<'_>]) {
     }
 }
 
-/// Moves all paired clocks back by the same amount. `correct` only moves clocks forward, so one slow reading
-/// would make all nodes late.
+/// Moves all paired clocks back by the same amount. `correct` only moves clocks forward, so one
+/// slow reading would make all nodes late.
 ///
-/// The most precise clock returns to where the observer has read it, but no clock gets earlier than its own
-/// reading allows.
+/// The most precise clock returns to where the observer has read it, but no clock gets earlier than
+/// its own reading allows.
 fn anchor(offsets: &mut [f64], pairings: &[Pairing<'_>], histories: &[AlignedHistory]) {
     let mut clocks = BTreeSet::new();
     for pairing in pairings {

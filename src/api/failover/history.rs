@@ -12,8 +12,8 @@ pub const OBSERVATIONS_MAX: usize = 256;
 /// A node's clock is read this often, and the fastest response counts.
 const CLOCK_READINGS: usize = 3;
 
-/// Response to `GET /cluster/history`. Its times are milliseconds since the node's process started, on
-/// a monotonic clock that also runs while a laptop sleeps.
+/// Response to `GET /cluster/history`. Its times are milliseconds since the node's process started,
+/// on a monotonic clock that also runs while a laptop sleeps.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeHistory {
     /// The node that made the observations.
@@ -50,11 +50,11 @@ pub struct Observation {
 pub enum Fact {
     /// The node knows the leader of the term, which may be the node itself.
     Leader(NodeName),
-    /// The node has applied an entry of the term, and all that were committed when it learned of that
-    /// entry. On the leader, this is the first commit.
+    /// The node has applied an entry of the term, and all that were committed when it learned of
+    /// that entry. On the leader, this is the first commit.
     CaughtUp,
-    /// An injected fault begins on this node, or on a peer that has announced its exit. A peer's fault has
-    /// the time at which the response to that announcement arrives.
+    /// An injected fault begins on this node, or on a peer that has announced its exit. A peer's
+    /// fault has the time at which the response to that announcement arrives.
     Fault {
         /// The node that fails.
         node: NodeName,
@@ -132,15 +132,17 @@ pub struct AlignedHistory {
 }
 
 impl AlignedHistory {
-    /// Aligns a history that the observer requested at `sent_ms` and got at `received_ms`. The error is at
-    /// most half of that round trip (Cristian, "Probabilistic clock synchronization", 1989).
+    /// Aligns a history that the observer requested at `sent_ms` and got at `received_ms`. The
+    /// error is at most half of that round trip (Cristian, "Probabilistic clock synchronization",
+    /// 1989).
     pub fn new(history: NodeHistory, sent_ms: f64, received_ms: f64) -> Self {
         let started_ms = sent_ms.midpoint(received_ms) - history.now_ms;
         Self { history, started_ms, error_ms_max: (received_ms - sent_ms) / 2.0 }
     }
 
-    /// Fetches a node's history from `first_term` on, and aligns it with the observer's clock `now_ms`.
-    /// `request` asks the node for its history from a term on. Returns `None` if the node does not respond.
+    /// Fetches a node's history from `first_term` on, and aligns it with the observer's clock
+    /// `now_ms`. `request` asks the node for its history from a term on. Returns `None` if the node
+    /// does not respond.
     pub async fn fetch<F: Future<Output = Option<NodeHistory>>>(
         first_term: u64,
         now_ms: impl Fn() -> f64,

@@ -4,8 +4,8 @@
 //! histories, and notes where each begins on its own clock. [`Timeline::of_election`] makes one
 //! timeline of them. No wall clock takes part, so the machines' clocks may differ by any amount.
 //!
-//! Read `history` first. `clocks` corrects what the network's delay has left uncertain, `build` selects
-//! what mattered, and `steps` words it.
+//! Read `history` first. `clocks` corrects what the network's delay has left uncertain, `build`
+//! selects what mattered, and `steps` words it.
 
 mod build;
 mod clocks;
@@ -23,8 +23,8 @@ pub use self::history::{
 };
 use crate::ident::NodeName;
 
-/// What happened from a fault until the cluster had recovered. All times are in milliseconds since the
-/// fault. No effect precedes its cause.
+/// What happened from a fault until the cluster had recovered. All times are in milliseconds since
+/// the fault. No effect precedes its cause.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Timeline {
     /// When the fault began, in milliseconds on the observer's clock.
@@ -45,14 +45,16 @@ pub struct Timeline {
     pub arrows: Vec<Arrow>,
 }
 
-/// The three times of a failover, in milliseconds. A time is null if it did not happen, or is unknown.
+/// The three times of a failover, in milliseconds. A time is null if it did not happen, or is
+/// unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, ToSchema)]
 pub struct Times {
     /// From the leader's fault until another node had won the election.
     #[schema(required)]
     pub elected_ms: Option<f64>,
-    /// The longest time between two acknowledged writes of a probe. Without a probe, the time from the
-    /// fault, or from the leadership transfer that follows it, until the new leader's first commit.
+    /// The longest time between two acknowledged writes of a probe. Without a probe, the time from
+    /// the fault, or from the leadership transfer that follows it, until the new leader's first
+    /// commit.
     #[schema(required)]
     pub pause_ms: Option<f64>,
     /// From the fault until the failed node was back, and had the entries that it had missed.

@@ -80,7 +80,8 @@ fn stop() -> Vec<AlignedHistory> {
     histories
 }
 
-/// Asserts that every observer gets `expected_ms`: with a probe or without, and with any error in its clocks.
+/// Asserts that every observer gets `expected_ms`: with a probe or without, and with any error in
+/// its clocks.
 #[track_caller]
 fn assert_elected(histories: &[AlignedHistory], expected_ms: f64) {
     for errors_ms in [[0.0, 0.0, 0.0], [30.0, -20.0, 5.0], [-30.0, 40.0, -3.0], [2.0, 0.0, 40.0]] {

@@ -101,7 +101,8 @@ pub struct Watermark {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 8)]
     pub parents: Vec<Parent>,
-    /// A thumbnail in base64. A trace uses it to locate a crop within the image. Empty in responses.
+    /// A thumbnail in base64. A trace uses it to locate a crop within the image. Empty in
+    /// responses.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(ignore)]
     pub thumbnail: String,

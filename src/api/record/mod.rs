@@ -55,8 +55,8 @@ pub struct Record {
     /// How the secret was embedded, or what else the record stands for.
     pub method: Method,
     /// An upper bound on the size of the secret: a power of two, at least 1,024. Version 0.1.0
-    /// recorded the exact size. A watermarked copy has no secret; in a backup, a copy of format 3 has
-    /// the code of its signal here.
+    /// recorded the exact size. A watermarked copy has no secret; in a backup, a copy of format 3
+    /// has the code of its signal here.
     pub secret_bytes: u64,
     /// Size of the cover file as uploaded (or of the node's default cover).
     pub cover_bytes: u64,
@@ -238,8 +238,8 @@ impl Record {
         Self { id: self.derived_id("token", token), ..self }
     }
 
-    /// Returns true if both records describe the same embed by the same token. A client that repeats
-    /// an embed with the same id gets the same image, but the time and the node may differ.
+    /// Returns true if both records describe the same embed by the same token. A client that
+    /// repeats an embed with the same id gets the same image, but the time and the node may differ.
     pub fn is_same_embed(&self, other: &Self) -> bool {
         fn key(record: &Record) -> impl PartialEq + '_ {
             let Record { id, method, secret_bytes, cover_bytes, stego_bytes, .. } = record;

@@ -1,11 +1,13 @@
-//! Groups the result of a trace by image, for all clients. Begin with [`TraceResponse::with_findings`].
+//! Groups the result of a trace by image, for all clients. Begin with
+//! [`TraceResponse::with_findings`].
 
 use stegcluster_types::{Digest, Remedy};
 
 use super::{DetectionMode, Finding, LeadKind, MatchKind, TraceResponse};
 
 impl TraceResponse {
-    /// Derives `findings` and `remedy` from the other fields. `has_originals` is true if the request had originals.
+    /// Derives `findings` and `remedy` from the other fields. `has_originals` is true if the
+    /// request had originals.
     pub fn with_findings(self, has_originals: bool) -> Self {
         let mut findings = Vec::new();
         for record in 0..self.records.len() {
@@ -46,7 +48,8 @@ impl TraceResponse {
         let related: Vec<Finding> =
             findings.extract_if(.., |finding| is_related(finding)).collect();
         let mut joined = Finding::default();
-        // The first image stands for the finding. For a collage that was marked again, it is the collage.
+        // The first image stands for the finding. For a collage that was marked again, it is the
+        // collage.
         if related.len() > 1 {
             joined.images.extend(own_images.first());
         }
@@ -83,7 +86,8 @@ impl TraceResponse {
         };
         let finding = match self.leads[lead].image {
             Some(image) => findings.iter_mut().find(|finding| finding.images.contains(&image)),
-            // If the file shows an image twice, the lead is more likely about the last one, which has no name.
+            // If the file shows an image twice, the lead is more likely about the last one, which
+            // has no name.
             None => findings.iter_mut().rfind(is_about_original),
         };
         match finding {

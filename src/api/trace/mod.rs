@@ -58,8 +58,8 @@ pub struct TraceResponse {
     pub leads: Vec<Lead>,
     /// Each recorded image that was located in the file and scored.
     pub images: Vec<TracedImage>,
-    /// Groups `records`, `images` and `leads` by the image that they are about. Findings with a name come
-    /// first.
+    /// Groups `records`, `images` and `leads` by the image that they are about. Findings with a
+    /// name come first.
     pub findings: Vec<Finding>,
     /// True if the copies that were found fill nearly all of the traced file.
     #[serde(default)]
@@ -93,8 +93,8 @@ impl TraceResponse {
         matches!(self.matched, MatchKind::Exact | MatchKind::Mark) && !self.records.is_empty()
     }
 
-    /// Returns the digests of the recorded files that this response mentions. Those of named copies come
-    /// first, and then those of leads.
+    /// Returns the digests of the recorded files that this response mentions. Those of named copies
+    /// come first, and then those of leads.
     pub fn mentioned_images(&self) -> impl Iterator<Item = Digest> {
         let leads = self.leads.iter().filter_map(|lead| lead.record.as_ref());
         let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
@@ -105,11 +105,11 @@ impl TraceResponse {
 /// What a trace found out about one image in the traced file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
-    /// The proved copies, as indexes into the response's `records`. A copy that was marked again follows
-    /// its parent.
+    /// The proved copies, as indexes into the response's `records`. A copy that was marked again
+    /// follows its parent.
     pub records: Vec<usize>,
-    /// Indexes into `images`. There is usually one, none if only a record or a lead is known, and several
-    /// if a copy was marked again.
+    /// Indexes into `images`. There is usually one, none if only a record or a lead is known, and
+    /// several if a copy was marked again.
     pub images: Vec<usize>,
     /// What is not proved about this image, as indexes into `leads`.
     pub leads: Vec<usize>,
@@ -155,8 +155,8 @@ pub enum DetailObjection {
 }
 
 /// What a lead is based on.
-/// - `unconfirmed`: Something points at a copy, but too little confirms it. For example, the fingerprint is
-///   missing from the fine detail.
+/// - `unconfirmed`: Something points at a copy, but too little confirms it. For example, the
+///   fingerprint is missing from the fine detail.
 /// - `forgery`: The watermark of a copy is in the wrong image.
 /// - `unrecorded`: The watermark is one of this cluster, but the ledger has no record of it.
 /// - `similar`: The file shows or resembles a recorded image, but has nobody's fingerprint.
@@ -199,8 +199,8 @@ pub struct TracedImage {
     pub detection: DetectionMode,
     /// How the image was cropped, scaled and rotated in the traced file.
     pub view: TraceGeometry,
-    /// The image's corners in the traced file, clockwise from the image's top left. Each is `[x, y]`
-    /// in pixels of the upright file. A corner may lie outside the file, as in a crop.
+    /// The image's corners in the traced file, clockwise from the image's top left. Each is
+    /// `[x, y]` in pixels of the upright file. A corner may lie outside the file, as in a crop.
     #[schema(value_type = Vec<(f64, f64)>, min_items = 4, max_items = 4)]
     pub outline: [[f64; 2]; 4],
     /// The share of the visible part that matches the recorded image, 0 to 1. Faint moiré and glare
@@ -217,9 +217,9 @@ pub struct TracedImage {
     /// What could explain the weakest name. Absent if nobody is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgery_check: Option<ForgeryCheck>,
-    /// Only for programs that were written for version 0.3.0; use `forgery_check` instead. A forger needs a
-    /// published image with a longer side than this, often a much longer one.
-    /// Absent if nobody is named, if detection is blind, or if the traced file has too little detail.
+    /// Only for programs that were written for version 0.3.0; use `forgery_check` instead. A forger
+    /// needs a published image with a longer side than this, often a much longer one. Absent if
+    /// nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
     /// The limit of what the names prove, for a person to read. Absent if nobody is named.
@@ -271,8 +271,8 @@ pub struct CopyScore {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 1)]
     pub chance_if_forged: Option<f64>,
-    /// The rectangles with the copy's watermark cover this share of the visible image. Only present if the copy
-    /// is named, and if the rest of the image certainly lacks its watermark.
+    /// The rectangles with the copy's watermark cover this share of the visible image. Only present
+    /// if the copy is named, and if the rest of the image certainly lacks its watermark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 1)]
     pub marked_share: Option<f32>,

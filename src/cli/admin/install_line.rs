@@ -19,7 +19,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Describes this command's own binary. A server that chose the digest could make the line run anything.
+    /// Describes this command's own binary. A server that chose the digest could make the line run
+    /// anything.
     ///
     /// # Errors
     /// The binary is unreadable.
@@ -38,8 +39,8 @@ impl Program {
     }
 }
 
-/// Returns the words that go before a `stegcluster` command, so that the line first installs `program`
-/// from one of `members`. The word `stegcluster` becomes the script's `$0`.
+/// Returns the words that go before a `stegcluster` command, so that the line first installs
+/// `program` from one of `members`. The word `stegcluster` becomes the script's `$0`.
 ///
 /// # Errors
 /// An address has a character that the shell would interpret.

@@ -32,8 +32,8 @@ use crate::output::{self, term};
 ///
 /// Once a cluster has formed, a node needs an invitation or the cluster's secret. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
-/// `stegcluster status` lists the members. To replace one, invite or add the new node, and remove the old
-/// one. If the old one is down, remove it first.
+/// `stegcluster status` lists the members. To replace one, invite or add the new node, and remove
+/// the old one. If the old one is down, remove it first.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -410,7 +410,8 @@ impl MemberChange {
         if status.invited.contains(name) {
             return self.withdraw(name);
         }
-        // A removed node exits. If it is the only one that this command trusts, its peers report the result.
+        // A removed node exits. If it is the only one that this command trusts, its peers report
+        // the result.
         let is_only_source = status.node.as_ref() == Some(name) && self.client.servers().len() == 1;
         if is_only_source {
             self.cluster = self.cluster.refresh(STATUS_TIMEOUT);
@@ -522,8 +523,8 @@ fn start_advice(new: &NewNode, status: &ClusterStatus) -> String {
     )
 }
 
-/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server. With a
-/// `program`, the command first installs it.
+/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server.
+/// With a `program`, the command first installs it.
 fn join_command(
     node: &NodeName,
     join: &str,
@@ -557,7 +558,8 @@ fn serve_line(flags: &[&str], status: &ClusterStatus) -> String {
     ["stegcluster", "serve"].iter().chain(flags).chain(name).map(|word| shell_word(word)).join(" ")
 }
 
-/// Returns the flags that give a returning `member` its ports again, unless it had the default ones.
+/// Returns the flags that give a returning `member` its ports again, unless it had the default
+/// ones.
 fn listen_flags(member: &NodeStatus) -> Vec<String> {
     let address = |port| match member.ip.parse::<Ipv6Addr>() {
         _ if is_loopback(member) => health::address(member, port),

@@ -28,8 +28,8 @@ use crate::process;
 /// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
 /// command only prints its plan. With it, the command backs up the data directory, then makes the
 /// node the only member of a new cluster, with all its log entries. Records stored only on the lost
-/// nodes are gone. The other nodes can then rejoin, after `stegcluster start-over`. Never start them
-/// with their old data, which belongs to the old cluster.
+/// nodes are gone. The other nodes can then rejoin, after `stegcluster start-over`. Never start
+/// them with their old data, which belongs to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --dry-run
@@ -44,8 +44,8 @@ pub struct RecoverArgs {
     #[arg(long)]
     majority_is_lost: bool,
     /// Make a single-node cluster from a node whose last writes are lost. Acknowledged records may
-    /// be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start the
-    /// node instead, and it repairs its data from them
+    /// be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start
+    /// the node instead, and it repairs its data from them
     #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
     /// Only print the plan; exits with 0 if recovery is possible

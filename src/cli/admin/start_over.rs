@@ -1,5 +1,5 @@
-//! `stegcluster start-over`: sets a node's data aside, so that the machine can begin or join another
-//! cluster.
+//! `stegcluster start-over`: sets a node's data aside, so that the machine can begin or join
+//! another cluster.
 
 use std::path::PathBuf;
 
@@ -17,9 +17,9 @@ use crate::{output, process};
 
 /// Set a node's data aside, to begin or join another cluster
 ///
-/// Stop your nodes first. This command renames their data directories, and deletes nothing. The machine
-/// also forgets their cluster. A new ledger cannot trace the old copies.
-/// The old cluster keeps the node as a member, until you run `members remove` there.
+/// Stop your nodes first. This command renames their data directories, and deletes nothing. The
+/// machine also forgets their cluster. A new ledger cannot trace the old copies. The old cluster
+/// keeps the node as a member, until you run `members remove` there.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over

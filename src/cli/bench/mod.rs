@@ -48,8 +48,8 @@ const TEST_DATA: &str = "Test data options";
 /// at a fixed rate, and latency is measured from the scheduled time, which avoids coordinated
 /// omission.
 ///
-/// Each request goes to the responding node with the fewest outstanding ones, so a fast node gets more.
-/// A failed request is retried on another node with the same id, and its latency includes all
+/// Each request goes to the responding node with the fewest outstanding ones, so a fast node gets
+/// more. A failed request is retried on another node with the same id, and its latency includes all
 /// attempts. Ctrl-C stops the run and prints a partial report.
 ///
 /// The cover, the secret file and the passphrase are test data: every member gets them, so use

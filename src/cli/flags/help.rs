@@ -7,8 +7,8 @@ use clap::Command;
 /// The heading of the flags that say which nodes to use, and how to authenticate.
 pub const CONNECTION: &str = "Connection options";
 
-/// The heading of each group, and its commands in the order of the help. `healthcheck` is for containers,
-/// so only the manual and the help of `status` name it.
+/// The heading of each group, and its commands in the order of the help. `healthcheck` is for
+/// containers, so only the manual and the help of `status` name it.
 const GROUPS: [(&str, &[&str]); 3] = [
     (
         "Cluster",

@@ -28,7 +28,8 @@ use crate::{interrupt, output};
 /// restart and the default `solo_after`.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long to retry an image after its first failure. A busy node rejects it only after its queue's timeout.
+/// How long to retry an image after its first failure. A busy node rejects it only after its
+/// queue's timeout.
 const IMAGE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long temporary nodes may take to form a cluster.
@@ -43,8 +44,9 @@ pub struct ServersArgs {
     /// Nodes that you trust, separated by commas
     ///
     /// Each is HOST, HOST:PORT, a URL, or an entry of `serve --peers`.
-    /// The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS,
-    /// STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]
+    /// The other members are discovered [default: the nodes in --config, else in
+    /// STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on
+    /// this host]
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
     servers: Option<Servers>,
     /// A cluster.yaml, which lists the nodes and may name their CA
@@ -57,13 +59,13 @@ pub struct ServersArgs {
 /// The token to send, and the CA to trust.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct AuthArgs {
-    /// Send the token on the first line of this file, if the nodes run with --tokens [default: the file
-    /// in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]
+    /// Send the token on the first line of this file, if the nodes run with --tokens [default: the
+    /// file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]
     #[arg(long, value_name = "FILE", value_parser = read_token)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     token_file: Option<Token>,
-    /// The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme
-    /// [default: what the config file or the node on this host has]
+    /// The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default
+    /// scheme [default: what the config file or the node on this host has]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     ca: Option<PathBuf>,
@@ -77,8 +79,8 @@ fn read_token(path: &str) -> Result<Token, String> {
 
 /// The environment variable that names the servers if no flag does.
 const SERVERS_VARIABLE: &str = "STEGCLUSTER_SERVERS";
-/// The environment variable that names the token file if no flag does. Clap does not read it, because it
-/// would open that file even if `--token-file` precedes the command.
+/// The environment variable that names the token file if no flag does. Clap does not read it,
+/// because it would open that file even if `--token-file` precedes the command.
 const TOKEN_FILE_VARIABLE: &str = "STEGCLUSTER_TOKEN_FILE";
 /// The environment variable that supplies the token if there is no token file.
 const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
@@ -153,8 +155,8 @@ pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
     }
 }
 
-/// Returns `named`, or else the nodes that the config `file` lists, or else those of the variable. They trust
-/// the certificates of that file.
+/// Returns `named`, or else the nodes that the config `file` lists, or else those of the variable.
+/// They trust the certificates of that file.
 fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
     let layer = Layer::from_file(file)?;
     let list = client_addresses(layer.text("nodes").unwrap_or_default()).join(",");
@@ -170,7 +172,8 @@ fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Serv
 }
 
 impl ServersArgs {
-    /// Returns the servers of `--servers`, or else of its variable. `--config` overrides that variable.
+    /// Returns the servers of `--servers`, or else of its variable. `--config` overrides that
+    /// variable.
     ///
     /// # Errors
     /// The variable is invalid.
@@ -181,7 +184,8 @@ impl ServersArgs {
         servers_from_variable()
     }
 
-    /// Returns true if [`Self::named`] uses `--servers` or its variable, even with an invalid value.
+    /// Returns true if [`Self::named`] uses `--servers` or its variable, even with an invalid
+    /// value.
     pub fn names_servers(&self) -> bool {
         !matches!(self.named(), Ok(None))
     }

@@ -17,8 +17,9 @@ use crate::exit;
 use crate::files::{EscapedPath as _, check_stdin, is_image, list};
 use crate::{interrupt, output};
 
-/// A node gets as many images at once as this machine has cores, within these bounds. With two, it works on
-/// one while it receives the next. Too many would time out in the queue of a node with little memory.
+/// A node gets as many images at once as this machine has cores, within these bounds. With two, it
+/// works on one while it receives the next. Too many would time out in the queue of a node with
+/// little memory.
 const IMAGES_PER_SERVER_MIN: usize = 2;
 const IMAGES_PER_SERVER_MAX: usize = 8;
 
@@ -159,9 +160,9 @@ impl Batch {
         self.has_summary
     }
 
-    /// Runs `jobs` on enough threads to keep the servers of `client` busy, and reports on them in their
-    /// order. Stops at the first error that would repeat for all others. Returns the results of the jobs that
-    /// succeeded.
+    /// Runs `jobs` on enough threads to keep the servers of `client` busy, and reports on them in
+    /// their order. Stops at the first error that would repeat for all others. Returns the results
+    /// of the jobs that succeeded.
     pub fn run<Input: Send, Done: Send>(
         &mut self,
         client: &Client,
@@ -282,8 +283,8 @@ fn unless_stopped<T>(
     }
 }
 
-/// Returns true if the user has interrupted the command, or if the cluster is unavailable or rejects
-/// this client.
+/// Returns true if the user has interrupted the command, or if the cluster is unavailable or
+/// rejects this client.
 fn affects_all_jobs(error: &anyhow::Error) -> bool {
     if interrupt::is_raised() {
         return true;

@@ -12,7 +12,8 @@ use crate::exit;
 use crate::files::{EscapedPath as _, ReadError, TooLarge};
 use crate::{interrupt, output};
 
-/// Calls `work` for each of `files`, also after an error. Reports the errors, and returns their exit code.
+/// Calls `work` for each of `files`, also after an error. Reports the errors, and returns their
+/// exit code.
 pub fn for_each(
     files: &[PathBuf],
     as_json: bool,
@@ -27,8 +28,9 @@ pub fn for_each(
     code
 }
 
-/// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
-/// with `file`, `error` and `code`. Also names the `cover`, because either file may be the cause.
+/// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a
+/// line with `file`, `error` and `code`. Also names the `cover`, because either file may be the
+/// cause.
 pub fn report(
     file: &Path,
     cover: Option<&Path>,

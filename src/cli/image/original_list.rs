@@ -1,8 +1,9 @@
-//! The list of the files that this user has marked. `mark` adds to it, `trace` reads it, and `records
-//! forget` removes from it. Begin with [`OriginalList`].
+//! The list of the files that this user has marked. `mark` adds to it, `trace` reads it, and
+//! `records forget` removes from it. Begin with [`OriginalList`].
 //!
-//! The list is one private file in the state directory. It has paths and digests, and no image. Each
-//! entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path contains.
+//! The list is one private file in the state directory. It has paths and digests, and no image.
+//! Each entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path
+//! contains.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
@@ -38,7 +39,8 @@ pub struct ListedOriginal {
 }
 
 impl ListedOriginal {
-    /// Returns the entry for the file at `path`, from which `copy` was made. Returns `None` for a pipe.
+    /// Returns the entry for the file at `path`, from which `copy` was made. Returns `None` for a
+    /// pipe.
     pub fn new(path: &Path, cluster: Option<ClusterUuid>, copy: &Record) -> Option<Self> {
         let path = path.canonicalize().ok().filter(|path| path.is_file())?;
         let sha256 = copy.cover_sha256;
@@ -142,7 +144,8 @@ impl OriginalList {
         Ok(forgotten)
     }
 
-    /// Creates the list's directory, and keeps other commands from changing it until the result is dropped.
+    /// Creates the list's directory, and keeps other commands from changing it until the result is
+    /// dropped.
     fn lock(&self) -> Result<File> {
         let dir = parent_dir(&self.file);
         let lock = || {

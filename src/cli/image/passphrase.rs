@@ -212,13 +212,15 @@ fn read_line(prompt: &str) -> Result<Option<Zeroizing<String>>> {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(error) => {
             if interrupt::is_error(&error) {
-                // Ctrl-C has raised SIGINT. Its handler runs on another thread, and ends the process.
+                // Ctrl-C has raised SIGINT. Its handler runs on another thread, and ends the
+                // process.
                 sleep_blocking(HANDLER_TIMEOUT);
             }
             return Err(error).context("cannot read the passphrase");
         }
     };
-    // rpassword replaces all invalid input with this one character, which would weaken the passphrase.
+    // rpassword replaces all invalid input with this one character, which would weaken the
+    // passphrase.
     anyhow::ensure!(
         !line.contains(char::REPLACEMENT_CHARACTER),
         "the terminal's input is not UTF-8; use --passphrase-file"

@@ -12,7 +12,8 @@ use crate::output::destination::Destination;
 /// Write the web page with which a receiver extracts a file
 ///
 /// The page is one file. It works in a browser without a network, and sends nothing. Send it to the
-/// receiver, or put it on any web server. An iPhone needs a link, because it runs no scripts in a file.
+/// receiver, or put it on any web server. An iPhone needs a link, because it runs no scripts in a
+/// file.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster reader

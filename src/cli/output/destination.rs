@@ -1,9 +1,9 @@
 //! Writes the results of every command. Begin with [`Destination::open`] for a file, and with
 //! [`write_stdout`] for text.
 //!
-//! A command opens each destination before it works, so it fails early, and later nobody asks a path
-//! what it is. Text cannot fail a command halfway: [`take_lost_output`] reports its first error at the
-//! end.
+//! A command opens each destination before it works, so it fails early, and later nobody asks a
+//! path what it is. Text cannot fail a command halfway: [`take_lost_output`] reports its first
+//! error at the end.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Seek as _, Write as _};
@@ -52,8 +52,8 @@ pub fn reserve_stdout(content: Content) {
     stdout.content = stdout.content.max(content);
 }
 
-/// Writes a result to standard output, or to standard error if another `content` has its place. Returns
-/// false if this result or an earlier one did not arrive.
+/// Writes a result to standard output, or to standard error if another `content` has its place.
+/// Returns false if this result or an earlier one did not arrive.
 pub fn write_stdout(content: Content, bytes: &[u8]) -> bool {
     let mut stdout = STDOUT.lock();
     let is_diverted = content < stdout.content;
@@ -67,16 +67,16 @@ pub fn write_stdout(content: Content, bytes: &[u8]) -> bool {
     first_error.is_none()
 }
 
-/// Returns the first error of [`write_stdout`]. A closed pipe is none: its reader has read enough, as
-/// `head` does.
+/// Returns the first error of [`write_stdout`]. A closed pipe is none: its reader has read enough,
+/// as `head` does.
 pub fn take_lost_output() -> Option<io::Error> {
     let mut stdout = STDOUT.lock();
     let errors = [stdout.first_error.take(), stdout.first_diverted_error.take()];
     errors.into_iter().flatten().find(|error| error.kind() != io::ErrorKind::BrokenPipe)
 }
 
-/// Returns a standard stream as a file. `io::Stdout` would report success if its descriptor is not open
-/// for writing.
+/// Returns a standard stream as a file. `io::Stdout` would report success if its descriptor is not
+/// open for writing.
 fn duplicate(stream: impl AsFd) -> io::Result<File> {
     Ok(stream.as_fd().try_clone_to_owned()?.into())
 }
@@ -103,7 +103,8 @@ impl Destination {
     /// Checks that `path` can be written. If it is `-`, all later text goes to standard error.
     ///
     /// # Errors
-    /// `path` cannot be written, or it exists and is no regular file, or it exists and `force` is not set.
+    /// `path` cannot be written, or it exists and is no regular file, or it exists and `force` is
+    /// not set.
     pub fn open(path: &Path, force: bool) -> Result<Self> {
         let context = || format!("cannot write {}", path.escaped());
         let kind = if files::is_stdio(path) {
@@ -225,7 +226,8 @@ impl Destination {
             Kind::NewFile { force: true } => draft.persist(&self.path),
             Kind::NewFile { force: false } => draft.persist_noclobber(&self.path),
             Kind::Stdout(stream) => {
-                // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
+                // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay
+                // behind.
                 let mut buffer = draft.into_file();
                 buffer.rewind()?;
                 return io::copy(&mut buffer, &mut &*stream).map(drop);

@@ -34,7 +34,8 @@ static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
 /// How often a progress bar or a spinner is drawn again.
 const TICK: Duration = Duration::from_millis(100);
 
-/// With `as_json`, sends all later text to standard error. Only [`emit_json`] still uses standard output.
+/// With `as_json`, sends all later text to standard error. Only [`emit_json`] still uses standard
+/// output.
 pub fn reserve_stdout_for_json(as_json: bool) {
     if as_json {
         destination::reserve_stdout(Content::Json);
@@ -48,8 +49,8 @@ pub fn progress_bar(length: usize) -> &'static ProgressBar {
     PROGRESS_BAR.get_or_init(|| ProgressBar::new(length as u64).with_style(style))
 }
 
-/// Passes `items` on. While they take long, says every few seconds how many are done, such as `{what}: 40
-/// of 200`. Unlike the progress bar, this can run within a batch.
+/// Passes `items` on. While they take long, says every few seconds how many are done, such as
+/// `{what}: 40 of 200`. Unlike the progress bar, this can run within a batch.
 pub fn with_progress<T>(
     what: &str,
     items: impl ExactSizeIterator<Item = T>,
@@ -66,8 +67,8 @@ pub fn with_progress<T>(
     })
 }
 
-/// Says why a slow request is being retried. Until it is `done`, shows its time on a terminal, and leaves
-/// nothing behind.
+/// Says why a slow request is being retried. Until it is `done`, shows its time on a terminal, and
+/// leaves nothing behind.
 pub fn show_slow_request(retry_reason: Option<&str>, done: &StopSignal) {
     if let Some(reason) = retry_reason {
         eprint(reason);
@@ -91,8 +92,9 @@ fn above_progress_bar<T>(write: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Escapes invisible and control characters except newlines and tabs, so that text from a server or a
-/// file can neither control the terminal nor hide or reorder a part of a line. JSON keeps its value.
+/// Escapes invisible and control characters except newlines and tabs, so that text from a server or
+/// a file can neither control the terminal nor hide or reorder a part of a line. JSON keeps its
+/// value.
 pub fn sanitize(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -161,8 +163,8 @@ pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Co
     fail(exit::INTERRUPTED, &format!("{prefix}{context}interrupted"))
 }
 
-/// Asks `question` on the terminal. Returns false if the user does not agree, or if standard input is
-/// no terminal.
+/// Asks `question` on the terminal. Returns false if the user does not agree, or if standard input
+/// is no terminal.
 ///
 /// # Errors
 /// The terminal failed.
@@ -184,8 +186,8 @@ fn json(value: &impl Serialize) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
 
-/// Returns the line of JSON about one `input` of a batch, with `fields`. Its `file` is the one that was
-/// `written`, or else the input.
+/// Returns the line of JSON about one `input` of a batch, with `fields`. Its `file` is the one that
+/// was `written`, or else the input.
 ///
 /// # Errors
 /// The fields cannot be serialized to JSON.

@@ -1,5 +1,5 @@
-//! The report of `failover-drill` and of `bench`: one HTML file for a reader who did not see the terminal.
-//! Begin with [`Page`], which has what both reports share.
+//! The report of `failover-drill` and of `bench`: one HTML file for a reader who did not see the
+//! terminal. Begin with [`Page`], which has what both reports share.
 
 pub mod bench;
 mod chart;
@@ -20,8 +20,8 @@ use crate::files::{EscapedPath as _, parent_dir};
 use crate::output;
 use crate::output::destination::Destination;
 
-/// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
-/// elected within this time.
+/// The deployment guide's criteria: under this share of the requests may fail, and a new leader
+/// must be elected within this time.
 const FAILED_PERCENT_MAX: f64 = 1.0;
 const ELECTION_MS_MAX: f64 = 100.0;
 
@@ -194,8 +194,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the folded diagram of the timeline with the longest pause, or nothing if there is no timeline.
-/// Each timeline comes with its name.
+/// Returns the folded diagram of the timeline with the longest pause, or nothing if there is no
+/// timeline. Each timeline comes with its name.
 fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
     // A pause without a length has not ended.
     let pause_ms = |timeline: &Timeline| timeline.times.pause_ms.unwrap_or(f64::INFINITY);

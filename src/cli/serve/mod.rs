@@ -19,15 +19,16 @@ use crate::{output, process};
 
 /// Run a node
 ///
-/// Without flags, this starts the member that the data directory has, at any address. It never begins a
-/// ledger: --init begins one on a single node, and --local 3 runs a trial on this machine.
+/// Without flags, this starts the member that the data directory has, at any address. It never
+/// begins a ledger: --init begins one on a single node, and --local 3 runs a trial on this machine.
 ///
-/// For several machines, give every node the same --peers or --config; they form a cluster once all of
-/// them are up. Among strangers, start the first with --init --listen 0.0.0.0 instead, and `stegcluster
-/// members invite` prints a line for each other one. Each of these lines can be repeated.
+/// For several machines, give every node the same --peers or --config; they form a cluster once all
+/// of them are up. Among strangers, start the first with --init --listen 0.0.0.0 instead, and
+/// `stegcluster members invite` prints a line for each other one. Each of these lines can be
+/// repeated.
 ///
-/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it embeds
-/// and extracts, but makes no records.
+/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it
+/// embeds and extracts, but makes no records.
 #[derive(Debug, Args)]
 #[command(args = settings::flags(), next_display_order = settings::all().count())]
 #[command(after_help = "Examples:
@@ -42,8 +43,8 @@ pub struct ServeArgs {
     settings: Layer,
     /// Run a cluster of N nodes on this machine
     ///
-    /// They are supervised, and run until Ctrl-C. Their data is deleted afterwards, unless --data-dir is
-    /// given. Only flags configure them, and no environment variable.
+    /// They are supervised, and run until Ctrl-C. Their data is deleted afterwards, unless
+    /// --data-dir is given. Only flags configure them, and no environment variable.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     #[arg(conflicts_with_all = [
         "id", "nodes", "listen", "raft_listen", "init", "join", "invitation", "config", "tokens",
@@ -52,8 +53,8 @@ pub struct ServeArgs {
     local: Option<u8>,
     /// A cluster.yaml with any settings
     ///
-    /// The default is the file in STEGCLUSTER_CONFIG. Flags override environment variables, which override
-    /// the file. A dot in a key separates the levels of the file.
+    /// The default is the file in STEGCLUSTER_CONFIG. Flags override environment variables, which
+    /// override the file. A dot in a key separates the levels of the file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Set any key of cluster.yaml
@@ -144,7 +145,8 @@ fn run_local(nodes: u8, mut flags: Layer) -> anyhow::Result<exit::Code> {
     local_cluster::run(nodes.into(), data_dir, shared)
 }
 
-/// Checks that the node may use its data directory, and says what it takes over from earlier starts.
+/// Checks that the node may use its data directory, and says what it takes over from earlier
+/// starts.
 fn prepare_data_dir(resolved: &ResolvedConfig) -> Result<(), ServeError> {
     let config = &resolved.config;
     let dir = &config.data_dir;

@@ -24,15 +24,16 @@ const WIDTH: usize = 80;
 /// Show the leader, each node's state, and what is wrong
 ///
 /// Discovers the members and queries each, waiting at most --timeout. A node's row is
-/// self-reported if the node responds. If something is wrong, the sentences below the table name the
-/// most important cause, and what helps. --json has all warnings and measurements.
+/// self-reported if the node responds. If something is wrong, the sentences below the table name
+/// the most important cause, and what helps. --json has all warnings and measurements.
 ///
-/// A node is DOWN if its machine refuses connections, and BLOCKED if it runs, but no other node reaches
-/// its Raft port. It is FROZEN if it accepts connections and does not respond, and FOREIGN if something
-/// else responds at its address. If nothing comes back, it is SILENT, and may or may not run.
+/// A node is DOWN if its machine refuses connections, and BLOCKED if it runs, but no other node
+/// reaches its Raft port. It is FROZEN if it accepts connections and does not respond, and FOREIGN
+/// if something else responds at its address. If nothing comes back, it is SILENT, and may or may
+/// not run.
 ///
-/// While the node on this host is down, this asks the addresses that the node remembers. Without TLS
-/// it cannot verify them, and says so.
+/// While the node on this host is down, this asks the addresses that the node remembers. Without
+/// TLS it cannot verify them, and says so.
 ///
 /// To check only the node on this host, as a container does, use `stegcluster healthcheck`.
 #[derive(Debug, clap::Args)]

@@ -118,7 +118,8 @@ fn table(seen: &Observations, nodes: &[NodeStatus], width: usize) -> Vec<StyledL
     rows.iter().map(|(row, style)| (row.iter().enumerate().map(pad).join(gap), *style)).collect()
 }
 
-/// Returns the cells of `node`. `is_current` is false if its numbers are those of an earlier contact.
+/// Returns the cells of `node`. `is_current` is false if its numbers are those of an earlier
+/// contact.
 fn row(node: &NodeStatus, absence: Option<Absence>, is_current: bool) -> Row {
     let number = |text: String| if is_current { text } else { "-".to_owned() };
     [

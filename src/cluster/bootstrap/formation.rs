@@ -40,7 +40,8 @@ pub const BOOTSTRAP_WARNING: &str = "bootstrap";
 
 /// The result of one discovery round.
 struct PeerDiscovery<'a> {
-    /// Each responding peer that belongs to a cluster, or was started with the same `--peers` names.
+    /// Each responding peer that belongs to a cluster, or was started with the same `--peers`
+    /// names.
     present: Vec<HelloResponse>,
     /// The entries of the list at whose addresses the node belongs to a cluster.
     members: Vec<&'a PeerConfig>,

@@ -25,8 +25,8 @@ const PENDING_INTERVAL: Duration = Duration::from_millis(500);
 /// The subject of the warning that the pending founders cannot be saved.
 const PENDING_WARNING: &str = "pending founders";
 
-/// Returns the cluster's secret for the admitted sender of `envelope`, unless it has it already. No other
-/// code sends the secret.
+/// Returns the cluster's secret for the admitted sender of `envelope`, unless it has it already. No
+/// other code sends the secret.
 pub(crate) async fn hand_out_secret(
     config: &ServeConfig,
     links: &LinkPool,
@@ -96,8 +96,8 @@ impl Bootstrap {
         Ok(Some(BootstrapConfig { secret: secret.unwrap_or_default(), ..config }))
     }
 
-    /// Succeeds if `founder` waits for its cluster at its listed address. The source address of a request
-    /// cannot show that, because routing or NAT may choose another one.
+    /// Succeeds if `founder` waits for its cluster at its listed address. The source address of a
+    /// request cannot show that, because routing or NAT may choose another one.
     async fn call_back(&self, founder: &Founder) -> Result<(), Rejection> {
         let name = &founder.name;
         let listed = self.config.peers.iter().find(|peer| peer.name == *name);
@@ -123,8 +123,8 @@ impl Bootstrap {
         self.state.lock().await.pending.clone()
     }
 
-    /// Saves and returns the founders that are still pending. A founder is pending until it connects with
-    /// the secret to this node or to another founder, or leaves the cluster.
+    /// Saves and returns the founders that are still pending. A founder is pending until it
+    /// connects with the secret to this node or to another founder, or leaves the cluster.
     async fn settle(&self, consensus: &Consensus) -> BTreeSet<RaftId> {
         let state = self.state.lock().await.clone();
         let founders = state.chosen.map(|config| config.founders).unwrap_or_default();

@@ -93,13 +93,13 @@ pub struct HelloResponse {
     pub has_tokens: bool,
     /// Set once the node belongs to a cluster.
     pub cluster: Option<ClusterUuid>,
-    /// The instance digest of the first founder, while the node waits for it to found a cluster. The
-    /// node has then reached it at its listed address, and has found no cluster at any other.
+    /// The instance digest of the first founder, while the node waits for it to found a cluster.
+    /// The node has then reached it at its listed address, and has found no cluster at any other.
     pub awaits: Option<Digest>,
 }
 
-/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it reports
-/// the node's addresses to the leader, and asks whether the node is still a member.
+/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it
+/// reports the node's addresses to the leader, and asks whether the node is still a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// The name under which the node wants to be a member.

@@ -10,14 +10,14 @@
 //! 3. The others stop awaiting, and fetch the config from any founder that has it. That node
 //!    calls back their listed address before it hands out the secret.
 //!
-//! A node awaits one data directory at a time, and none while it fetches. So even a first founder that
-//! has lost its disk founds no second cluster while the first one can survive. A directory adopts one
-//! config, and all founders are voters from the first entry on (`raft::founding`).
+//! A node awaits one data directory at a time, and none while it fetches. So even a first founder
+//! that has lost its disk founds no second cluster while the first one can survive. A directory
+//! adopts one config, and all founders are voters from the first entry on (`raft::founding`).
 //!
 //! A node list admits only founders. Any later node needs an invitation or the secret.
 //!
-//! Begin with [`Bootstrap::run`] in `formation`. `handlers` responds to other nodes, and `join` asks an
-//! existing cluster for a Raft id.
+//! Begin with [`Bootstrap::run`] in `formation`. `handlers` responds to other nodes, and `join`
+//! asks an existing cluster for a Raft id.
 
 mod formation;
 mod handlers;
@@ -83,7 +83,8 @@ struct FounderState {
     /// The founders that have not connected with the secret yet. Only they can fetch it.
     #[serde(default)]
     pending: BTreeSet<RaftId>,
-    /// False if the file may be of version 0.5.0, whose nodes with certificates ignored the secret in it.
+    /// False if the file may be of version 0.5.0, whose nodes with certificates ignored the secret
+    /// in it.
     #[serde(default)]
     uses_secret: bool,
 }
@@ -132,7 +133,8 @@ impl Bootstrap {
         self.links.rt().blocking(save).await
     }
 
-    /// Erases the generated secret from the bootstrap config, so that it can never come back into use.
+    /// Erases the generated secret from the bootstrap config, so that it can never come back into
+    /// use.
     ///
     /// # Errors
     /// The disk failed.
@@ -152,7 +154,8 @@ fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
     load_json::<FounderState>(&data_dir.join(BOOTSTRAP_FILE)).ok()??.chosen
 }
 
-/// Returns true if the cluster is known to have used the secret of its bootstrap config. Blocks on the disk.
+/// Returns true if the cluster is known to have used the secret of its bootstrap config. Blocks on
+/// the disk.
 pub fn has_used_stored_secret(data_dir: &Path) -> bool {
     matches!(
         load_json(&data_dir.join(BOOTSTRAP_FILE)),
@@ -160,7 +163,8 @@ pub fn has_used_stored_secret(data_dir: &Path) -> bool {
     )
 }
 
-/// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the disk.
+/// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the
+/// disk.
 pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
     let secret = SecretText::read(&data_dir.join(SECRET_FILE)).ok();
     let copy = || Some(stored_config(data_dir)?.secret);

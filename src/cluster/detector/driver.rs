@@ -40,16 +40,18 @@ const FAST_REFUSALS_MAX: u32 = 12;
 /// After this many connection resets, the leader is dialled less often. An exiting process resets
 /// connections only briefly, so the leader is probably alive but at its connection limit.
 const FAST_RESETS_MAX: u32 = 100;
-/// A crash is confirmed with this many more dials than it needs refusals, because TCP resends a lost
-/// connection request only after a second. More would delay the refusals for the other followers.
+/// A crash is confirmed with this many more dials than it needs refusals, because TCP resends a
+/// lost connection request only after a second. More would delay the refusals for the other
+/// followers.
 const SPARE_DIALS: usize = 1;
 /// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
 const OPEN_TIMEOUT_FACTOR: u32 = 10;
 /// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
 /// interval.
 const REOPEN_INTERVALS: u32 = 4;
-/// The keepalive stream is reopened after this many times the silence that makes a leader dead. If the
-/// leader still leads then, only the stream is dead: a firewall may have forgotten its connection.
+/// The keepalive stream is reopened after this many times the silence that makes a leader dead. If
+/// the leader still leads then, only the stream is dead: a firewall may have forgotten its
+/// connection.
 const STREAM_SILENCE_FACTOR: u32 = 2;
 /// While keepalives arrive, only one probe is sent per this many keepalives. Keepalives test the
 /// path from the leader; probes also test the path to it.
@@ -65,7 +67,8 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 const RTOS_PER_STALL: u32 = 2;
 /// Maximum number of probes in flight. Each has its own connection.
 const PROBES_MAX: usize = 16;
-/// The first probe goes out after this many intervals without a keepalive, so that jitter causes none.
+/// The first probe goes out after this many intervals without a keepalive, so that jitter causes
+/// none.
 const FIRST_PROBE_INTERVALS: f64 = 1.5;
 /// The second probe goes out after this many. It sets the time at which a silent leader is dead.
 const SECOND_PROBE_INTERVALS: f64 = 2.125;
@@ -349,7 +352,8 @@ async fn run_watch(
     }
 }
 
-/// Reads the keepalive stream until it ends, because the leader stops or exits, or until it is silent.
+/// Reads the keepalive stream until it ends, because the leader stops or exits, or until it is
+/// silent.
 async fn read_keepalives(
     mut body: Incoming,
     link: &Link,
@@ -399,7 +403,8 @@ enum ProbeCause {
 }
 
 impl ProbeCause {
-    /// Returns after how many intervals of silence another probe follows this one, and the cause of that.
+    /// Returns after how many intervals of silence another probe follows this one, and the cause of
+    /// that.
     fn next(self) -> (f64, Self) {
         match self {
             Self::Routine => (FIRST_PROBE_INTERVALS, Self::FirstSilence),
@@ -458,8 +463,8 @@ async fn probe(
             () = signals.keepalive.notified() => {
                 lag.record(due, clock::now());
                 skipped += 1;
-                // Skip probes only while none has failed. A keepalive does not prove that this node's
-                // messages reach the leader.
+                // Skip probes only while none has failed. A keepalive does not prove that this
+                // node's messages reach the leader.
                 if responded || (!pending.is_empty() && stall.silent_since.is_none()) {
                     (next_probe, cause) = if skipped < KEEPALIVES_PER_PROBE {
                         (next_due(), ProbeCause::FirstSilence)

@@ -93,7 +93,8 @@ pub enum Liveness {
     /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
     /// declare the leader dead.
     Suspected,
-    /// Too many consecutive connections were refused, too many probes timed out, or it has restarted.
+    /// Too many consecutive connections were refused, too many probes timed out, or it has
+    /// restarted.
     Dead(FailureKind),
 }
 

@@ -90,8 +90,8 @@ impl LivenessTracker {
         self.closed_at.is_some() || self.misses > 0
     }
 
-    /// Returns when the signs of `cause` began: when the watch connection closed, or when the leader was
-    /// last heard before the first missed probe.
+    /// Returns when the signs of `cause` began: when the watch connection closed, or when the
+    /// leader was last heard before the first missed probe.
     pub fn failing_since(&self, cause: FailureKind) -> Option<Instant> {
         match cause {
             FailureKind::Crashed | FailureKind::Restarted => self.closed_at,
@@ -106,7 +106,8 @@ impl LivenessTracker {
         }
     }
 
-    /// Returns the number of the attempt, from 1, that has shown the leader to be dead from `cause`.
+    /// Returns the number of the attempt, from 1, that has shown the leader to be dead from
+    /// `cause`.
     pub fn deciding_attempt(&self, cause: FailureKind) -> u32 {
         match cause {
             FailureKind::Crashed | FailureKind::Silent => self.misses_max,

@@ -51,8 +51,8 @@ pub enum Command {
         /// The table as the leader had it when it proposed this entry.
         members: MembershipTable,
     },
-    /// Has no effect. A log that began in format 3 may have this before its [`Self::RaiseFormat`]. The
-    /// fields are kept for followers of version 0.4.0.
+    /// Has no effect. A log that began in format 3 may have this before its [`Self::RaiseFormat`].
+    /// The fields are kept for followers of version 0.4.0.
     #[display("assign a Raft id")]
     Assign(serde_json::Map<String, serde_json::Value>),
     /// Like [`Self::Assign`].

@@ -1,9 +1,9 @@
 //! The index of images: what a search needs to know about all records, in memory. Begin with
 //! [`Indexer::update`].
 //!
-//! The index is derived from the hash chain, and is local to a node. It consists of *segments*, each
-//! of which covers a run of records. A full segment never changes, so readers share it without a
-//! lock. It is also saved, so that a restart need not read its records again. A segment that is
+//! The index is derived from the hash chain, and is local to a node. It consists of *segments*,
+//! each of which covers a run of records. A full segment never changes, so readers share it without
+//! a lock. It is also saved, so that a restart need not read its records again. A segment that is
 //! missing, as after an upgrade, is derived anew.
 
 use std::collections::BTreeSet;
@@ -61,8 +61,8 @@ struct Segment {
     /// The images that no earlier record has.
     images: Vec<ImageEntry>,
     families: Vec<FamilyEntry>,
-    /// The places of the erasure records, and of the records that had an erased field when they were
-    /// indexed. Only an erasure record changes a field later.
+    /// The places of the erasure records, and of the records that had an erased field when they
+    /// were indexed. Only an erasure record changes a field later.
     erasures: Vec<u16>,
 }
 
@@ -111,7 +111,8 @@ fn digest_start(digest: Digest) -> u32 {
 /// Returns a hash that all records of one image share, or `None` if no search can find `record`.
 ///
 /// One file gives several images if its copies differ in what a trace reads from the first record:
-/// another background changes the perceptual hash, and a restored ledger may lack a key or a parent.
+/// another background changes the perceptual hash, and a restored ledger may lack a key or a
+/// parent.
 fn identity(record: &Record) -> Option<u64> {
     let mut parts = record.cover_sha256.0.to_vec();
     match (&record.mark, record.pdq) {
@@ -138,8 +139,8 @@ pub struct NearImage {
     pub is_marked: bool,
 }
 
-/// The index at one moment. Later records do not change it. All lists are in the order of the chain,
-/// so the oldest entry comes first.
+/// The index at one moment. Later records do not change it. All lists are in the order of the
+/// chain, so the oldest entry comes first.
 #[derive(Debug, Clone, Default)]
 pub struct ImageIndex {
     segments: Vec<Arc<Segment>>,
@@ -167,8 +168,8 @@ impl ImageIndex {
         found
     }
 
-    /// Returns the copies of the file `original`, and the first copy of each file that was made from
-    /// one of them. Reads each record from `ledger` when it is needed.
+    /// Returns the copies of the file `original`, and the first copy of each file that was made
+    /// from one of them. Reads each record from `ledger` when it is needed.
     pub fn family<'a>(
         &'a self,
         ledger: &'a Ledger,
@@ -257,8 +258,8 @@ impl Indexer {
         })
     }
 
-    /// Adds up to one segment, and saves the segments that are full. Returns the index once it covers
-    /// the whole `ledger`. A background task calls this, so that no request must wait for
+    /// Adds up to one segment, and saves the segments that are full. Returns the index once it
+    /// covers the whole `ledger`. A background task calls this, so that no request must wait for
     /// [`Self::update`].
     ///
     /// # Errors
@@ -291,7 +292,8 @@ impl IndexProgress {
     ) -> Result<ControlFlow<()>, StoreError> {
         let generation = state.generation;
         if self.generation != generation {
-            // A snapshot has replaced the ledger and its saved segments. It usually continues the chain.
+            // A snapshot has replaced the ledger and its saved segments. It usually continues the
+            // chain.
             if !state.extends(view, self.index.head())? {
                 *self = Self::default();
             }

@@ -110,8 +110,8 @@ pub(crate) mod keys {
         [listing, &(!time_ms).to_be_bytes()].concat()
     }
 
-    /// Returns a key under `listing`: the big-endian time, the id and a zero byte. All their bits are
-    /// inverted, so that a scan begins with the newest record.
+    /// Returns a key under `listing`: the big-endian time, the id and a zero byte. All their bits
+    /// are inverted, so that a scan begins with the newest record.
     pub fn listing_entry(listing: &[u8], record: &Record) -> Vec<u8> {
         let mut key = listing_time(listing, record.time_ms);
         key.extend(record.id.as_str().bytes().chain([0]).map(|byte| !byte));

@@ -42,8 +42,8 @@ impl Applier<'_> {
 }
 
 impl Ledger {
-    /// Replaces each record from the solo mode of an earlier version by its retry, if this ledger has
-    /// one. A restore then finds it present. Call this before proposing `records`.
+    /// Replaces each record from the solo mode of an earlier version by its retry, if this ledger
+    /// has one. A restore then finds it present. Call this before proposing `records`.
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.

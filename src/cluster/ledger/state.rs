@@ -22,7 +22,8 @@ pub struct LedgerState {
     pub generation: u32,
     /// The head of the hash chain.
     pub head: ChainHead,
-    /// Counts erasures, and retries of erased records. A node scrubs its files whenever this changes.
+    /// Counts erasures, and retries of erased records. A node scrubs its files whenever this
+    /// changes.
     #[serde(default)]
     pub erasures: u64,
     /// The latest `time_ms` of a restored record with an image. Later records were made here.
@@ -63,8 +64,8 @@ impl LedgerState {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
     }
 
-    /// Returns the membership table. A new cluster has stored none, so it then lists `raft_members`,
-    /// which is Raft's configuration at the ledger's log position.
+    /// Returns the membership table. A new cluster has stored none, so it then lists
+    /// `raft_members`, which is Raft's configuration at the ledger's log position.
     pub fn table(&self, raft_members: &[Member]) -> MembershipTable {
         if let Some(table) = &self.members {
             return table.clone();

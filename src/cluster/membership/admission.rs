@@ -5,8 +5,8 @@ use crate::peer::envelope::Envelope;
 use crate::peer::routes::{Rejection, SenderKind};
 use crate::raft::ConsensusCell;
 
-/// Returns whether the sender of `envelope` is a member. An unknown Raft id passes, because the local
-/// table may be stale, and that node may be the new leader.
+/// Returns whether the sender of `envelope` is a member. An unknown Raft id passes, because the
+/// local table may be stale, and that node may be the new leader.
 ///
 /// # Errors
 /// The sender was removed or replaced, or it proves that this node's data is outdated.
@@ -31,7 +31,8 @@ pub fn authorize(cell: &ConsensusCell, envelope: &Envelope) -> Result<SenderKind
         _ if consensus.is_listed(raft_id) => Ok(SenderKind::NonMember),
         IdStatus::Removed | IdStatus::Replaced => refuse(),
         IdStatus::Unknown => {
-            // A sole voter has given out every Raft id of its cluster itself, unless its data is old.
+            // A sole voter has given out every Raft id of its cluster itself, unless its data is
+            // old.
             let is_table_current =
                 view.is_leader() && view.is_committing() && view.applied >= view.committed;
             let is_member = !envelope.is_unauthenticated() && envelope.cluster.is_some();

@@ -16,7 +16,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// After this many attempts without a step, the leader warns, and uses [`STALLED_INTERVAL`].
 const STALLED_ATTEMPTS: u64 = 100;
 const STALLED_INTERVAL: Duration = Duration::from_secs(1);
-/// A voter that is missing for this long gives its vote to a running non-voter. A restart is faster.
+/// A voter that is missing for this long gives its vote to a running non-voter. A restart is
+/// faster.
 const ABSENT_AFTER: Duration = Duration::from_secs(5);
 /// How often the leader looks for what only time changes: absences, and expired invitations.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);

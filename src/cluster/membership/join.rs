@@ -1,5 +1,5 @@
-//! Handles join requests. A node without a Raft id applies for one: see [`JoinHandler::grant_id`]. A
-//! node with one reports to the leader: see [`JoinHandler::take_report`].
+//! Handles join requests. A node without a Raft id applies for one: see [`JoinHandler::grant_id`].
+//! A node with one reports to the leader: see [`JoinHandler::take_report`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -99,8 +99,8 @@ struct JoinHandler<'a> {
 }
 
 impl JoinHandler<'_> {
-    /// Commits a Raft id for the node, if it passes each check in turn. It replaces a member with its
-    /// name, unless that one runs. An invited node also gets the cluster secret.
+    /// Commits a Raft id for the node, if it passes each check in turn. It replaces a member with
+    /// its name, unless that one runs. An invited node also gets the cluster secret.
     async fn grant_id(&self, envelope: &Envelope) -> JoinResult {
         let Self { members, consensus, join } = self;
         self.check_cluster()?;

@@ -1,5 +1,5 @@
-//! Who is in the cluster. The ledger's [`MembershipTable`] says it, and everything here follows that
-//! table.
+//! Who is in the cluster. The ledger's [`MembershipTable`] says it, and everything here follows
+//! that table.
 //!
 //! - `table_changes` changes the table on the leader, for an operator or for a joining node. Each
 //!   change is one log entry. Begin there.

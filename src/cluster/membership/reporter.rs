@@ -146,7 +146,8 @@ impl Reporter {
                 Err(error) => is_any_silent |= error.is_silence(),
             }
         }
-        // A silent node may be the one that has refused this node, so the warning outlasts a silence.
+        // A silent node may be the one that has refused this node, so the warning outlasts a
+        // silence.
         if refusals.is_empty() && !is_any_silent {
             self.warnings.clear(REFUSED);
         }

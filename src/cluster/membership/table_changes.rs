@@ -94,8 +94,8 @@ impl Members {
         }
     }
 
-    /// Returns the members that seem to have lost their data: a node without data has tried to join in
-    /// their name, and they have not responded since.
+    /// Returns the members that seem to have lost their data: a node without data has tried to join
+    /// in their name, and they have not responded since.
     pub fn without_data(&self) -> Vec<Member> {
         let Some(consensus) = self.cell.get() else { return Vec::new() };
         let view = consensus.view();

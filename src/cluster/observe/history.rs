@@ -12,7 +12,8 @@ use stegcluster_api::failover::{
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_platform::clock::{self, Instant, millis};
 
-/// The newest observations of this process. Recording never waits for I/O. Clones share their state.
+/// The newest observations of this process. Recording never waits for I/O. Clones share their
+/// state.
 #[derive(Debug, Clone)]
 pub struct HistoryRecorder {
     node: NodeName,

@@ -182,7 +182,8 @@ impl PeerAddresses {
         self.read(member, |it| Some(it.announced.location.clone()))
     }
 
-    /// Returns the Raft address at which `member` last responded, if it has since this node started.
+    /// Returns the Raft address at which `member` last responded, if it has since this node
+    /// started.
     pub fn reached_at(&self, member: RaftId) -> Option<String> {
         self.read(member, |it| it.reached_at.clone())
     }

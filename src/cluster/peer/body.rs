@@ -66,8 +66,8 @@ pub(super) enum BodyError {
     Budget(#[from] BudgetExhausted),
 }
 
-/// Returns the content of `body`. Copies each chunk as it arrives: a chunk of one byte keeps a whole
-/// read buffer alive, so a list of chunks could take thousands of times `bytes_max`.
+/// Returns the content of `body`. Copies each chunk as it arrives: a chunk of one byte keeps a
+/// whole read buffer alive, so a list of chunks could take thousands of times `bytes_max`.
 ///
 /// # Errors
 /// See [`BodyError`].

@@ -1,8 +1,9 @@
 //! Sends messages to other nodes. Begin with [`LinkPool::to`] and [`Link::call`].
 //!
 //! Each peer has a few *lanes* with separate connections. Concurrent requests on one lane get a
-//! connection each, but a new one takes two round trips. So the lanes keep other requests from taking the
-//! open connection that a vote, a write or a probe needs. `timeouts` adapts each timeout to the link.
+//! connection each, but a new one takes two round trips. So the lanes keep other requests from
+//! taking the open connection that a vote, a write or a probe needs. `timeouts` adapts each timeout
+//! to the link.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,11 +44,13 @@ pub enum Lane {
     Raft,
     /// Forwarded writes and reads, and bootstrap.
     Service,
-    /// Heartbeats, peer checks, the second copy of a late request, and whatever else is less urgent.
+    /// Heartbeats, peer checks, the second copy of a late request, and whatever else is less
+    /// urgent.
     Background,
     /// The failure detector's probes of the leader.
     Probe,
-    /// The leader's keepalives. It has no idle connection, so a dial shows whether the leader listens.
+    /// The leader's keepalives. It has no idle connection, so a dial shows whether the leader
+    /// listens.
     Watch,
     /// A snapshot, whose packets get no priority on Wi-Fi.
     Snapshot,
@@ -61,13 +64,15 @@ pub enum Lane {
 type PoolKey = (String, Lane, Option<NodeName>);
 type IdlePool = BTreeMap<PoolKey, LanePool>;
 
-/// A request may keep a lane's only connection for this long, before the lane counts as unconnected.
+/// A request may keep a lane's only connection for this long, before the lane counts as
+/// unconnected.
 const BUSY_MAX: Duration = Duration::from_secs(1);
 /// A connection that is not needed in reserve is closed once it has been idle for this long.
 /// Tuned on the drill, on the simulated hotspot.
 const SURPLUS_IDLE_MAX: Duration = Duration::from_millis(500);
 
-/// The most resets that wait for a reader. A crash causes one for each connection, and any of them is enough.
+/// The most resets that wait for a reader. A crash causes one for each connection, and any of them
+/// is enough.
 const RESETS_MAX: usize = 16;
 
 /// The idle connections of one lane.
@@ -308,8 +313,8 @@ impl Link {
         self.links.idle.lock().get(&self.pool_key()).is_some_and(LanePool::is_connected)
     }
 
-    /// Returns the time since the last request on this link, or [`Duration::MAX`] if it has no connection,
-    /// and that request is older than [`BUSY_MAX`].
+    /// Returns the time since the last request on this link, or [`Duration::MAX`] if it has no
+    /// connection, and that request is older than [`BUSY_MAX`].
     pub fn unused_for(&self) -> Duration {
         let idle = self.links.idle.lock();
         let Some(lane) = idle.get(&self.pool_key()) else { return Duration::MAX };
@@ -319,7 +324,8 @@ impl Link {
         }
     }
 
-    /// Waits until the peer resets any connection from this node, as it does when it crashes. Cancel-safe.
+    /// Waits until the peer resets any connection from this node, as it does when it crashes.
+    /// Cancel-safe.
     pub async fn wait_for_reset(&self) {
         let mut resets = self.links.resets.subscribe();
         // An error only means that older resets were missed, because `self` holds the sender.
@@ -334,8 +340,8 @@ impl Link {
         move || drop(resets.send(addr))
     }
 
-    /// Closes the connections to this peer that have been idle for a while, except for one on each of the
-    /// lanes in `reserve`.
+    /// Closes the connections to this peer that have been idle for a while, except for one on each
+    /// of the lanes in `reserve`.
     pub fn close_surplus(&self, reserve: &[Lane]) {
         let mut idle = self.links.idle.lock();
         for ((_, lane, _), pool) in idle.iter_mut().filter(|((addr, ..), _)| *addr == self.addr) {
@@ -588,7 +594,8 @@ impl Link {
         let now = clock::now();
         let previous = self.links.idle.lock().entry(key.clone()).or_default().used_at.replace(now);
         let dial = async {
-            // A recent request returns its connection sooner than a new one opens, in two round trips.
+            // A recent request returns its connection sooner than a new one opens, in two round
+            // trips.
             let round_trip = self.links.round_trip(&self.addr).unwrap_or_default().smoothed;
             let may_wait = matches!(self.lane, Lane::Service | Lane::Background);
             if may_wait && previous.is_some_and(|at| now - at < round_trip * 2) {

@@ -325,7 +325,8 @@ fn respond(status: StatusCode, body: impl Into<Bytes>) -> PeerResponse {
 }
 
 /// Returns a response that stays open until `until` completes, so that the peer notices immediately
-/// when this node stops. Sends one byte at each tick of `keepalives` at which `is_due` returns true.
+/// when this node stops. Sends one byte at each tick of `keepalives` at which `is_due` returns
+/// true.
 pub fn keepalive_response(
     until: impl Future<Output = ()> + Send + 'static,
     mut keepalives: Interval,

@@ -40,9 +40,9 @@ pub struct StreamReceiver {
 }
 
 impl Link {
-    /// Opens a stream to `path`, beginning with the frame `first`. Further frames need not wait until
-    /// the peer has accepted the stream. The future sends the request, and fails unless the peer
-    /// accepts it within the [extended](Self::extended) `timeout`.
+    /// Opens a stream to `path`, beginning with the frame `first`. Further frames need not wait
+    /// until the peer has accepted the stream. The future sends the request, and fails unless the
+    /// peer accepts it within the [extended](Self::extended) `timeout`.
     pub fn open_stream(
         &self,
         path: &'static str,

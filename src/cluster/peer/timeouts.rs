@@ -23,7 +23,8 @@ impl LinkPool {
         self.round_trips.lock().get(addr)?.estimator.estimate(clock::now())
     }
 
-    /// Returns half of the usual round trip to the Raft address `addr`, or zero if nothing was measured yet.
+    /// Returns half of the usual round trip to the Raft address `addr`, or zero if nothing was
+    /// measured yet.
     pub fn one_way_delay(&self, addr: &str) -> Duration {
         self.round_trip(addr).unwrap_or_default().smoothed / 2
     }

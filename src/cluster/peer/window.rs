@@ -91,8 +91,8 @@ impl SendWindow {
         let Some(message) = self.messages.pop_front() else { return };
         self.in_flight_bytes -= message.bytes;
         let delay = now.saturating_duration_since(message.sent);
-        // A message that queued behind others says little about the base delay. But if the link gets
-        // much slower, the window shrinks to its minimum, and no better measurement will come.
+        // A message that queued behind others says little about the base delay. But if the link
+        // gets much slower, the window shrinks to its minimum, and no better measurement will come.
         let was_alone = message.in_flight_bytes == message.bytes;
         let is_unloaded =
             message.in_flight_bytes <= BYTES_MIN && (was_alone || self.limit_bytes == BYTES_MIN);

@@ -69,8 +69,8 @@ impl VoteDenials {
         }
     }
 
-    /// Forgets the denials that came before `over_since`, and those of `last_won_term` and earlier terms.
-    /// Returns the others, sorted by voter name.
+    /// Forgets the denials that came before `over_since`, and those of `last_won_term` and earlier
+    /// terms. Returns the others, sorted by voter name.
     pub fn of_present_election(
         &self,
         over_since: Option<Instant>,

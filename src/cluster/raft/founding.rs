@@ -1,7 +1,7 @@
 //! Starts Raft in a new cluster.
 //!
-//! Every founder stores the same [`first_entry`] before its Raft starts. So it knows the voters before
-//! it votes, and any majority of the founders can elect a leader.
+//! Every founder stores the same [`first_entry`] before its Raft starts. So it knows the voters
+//! before it votes, and any majority of the founders can elect a leader.
 //!
 //! openraft's `initialize` does not give this guarantee: it refuses a node that has voted. If the
 //! first candidate fails before it replicates an entry, its voters would wait for it forever.

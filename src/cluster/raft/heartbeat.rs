@@ -1,9 +1,10 @@
 //! Sends a leader's heartbeats to one follower. Begin with [`Heartbeats::send`].
 //!
-//! openraft has one heartbeat in flight, and waits for it however late it is. So a lost packet, or a link that
-//! has just become slow, could cost the leader its lease. Here heartbeats overlap, and a late response counts
-//! for the next heartbeat. The lease then means that a quorum has responded recently, as in the Raft
-//! dissertation, section 6.2. This is safe, because no read trusts the lease.
+//! openraft has one heartbeat in flight, and waits for it however late it is. So a lost packet, or
+//! a link that has just become slow, could cost the leader its lease. Here heartbeats overlap, and
+//! a late response counts for the next heartbeat. The lease then means that a quorum has responded
+//! recently, as in the Raft dissertation, section 6.2. This is safe, because no read trusts the
+//! lease.
 
 use std::time::Duration;
 

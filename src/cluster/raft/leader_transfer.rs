@@ -1,8 +1,9 @@
 //! Leadership transfer (Raft dissertation, section 3.10) to a responsive voter with an up-to-date
 //! log and a healthy disk. Begin with [`Consensus::transfer_leadership`].
 //!
-//! The leader accepts no entries during a transfer, and openraft gives up only after an election timeout. The
-//! old leader then campaigns like any other voter. So it first asks the voters which of them can take over.
+//! The leader accepts no entries during a transfer, and openraft gives up only after an election
+//! timeout. The old leader then campaigns like any other voter. So it first asks the voters which
+//! of them can take over.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -26,8 +27,8 @@ use crate::view::{LeaderView, Member};
 pub const VOTER_STATUS: &str = "/raft/voter-status";
 
 const RPC_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long the old leader waits for the next one. With the `lan` preset, this includes the election after a
-/// failed transfer.
+/// How long the old leader waits for the next one. With the `lan` preset, this includes the
+/// election after a failed transfer.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A voter is ineligible if a write has been pending for longer than this: its disk may be stuck.
 const STALLED_MS_MAX: f64 = 100.0;
@@ -220,7 +221,8 @@ fn eligible_log(
     }
 }
 
-/// Returns the voter `to`, or else the eligible one with the most up-to-date log and the lowest Raft id.
+/// Returns the voter `to`, or else the eligible one with the most up-to-date log and the lowest
+/// Raft id.
 fn successor(
     polled: Vec<PolledVoter>,
     to: Option<&NodeName>,

@@ -1,10 +1,11 @@
 //! Finds where a follower's log matches that of a new leader. Begin with [`MatchFinder`].
 //!
-//! openraft probes the end of the leader's log first, and searches further back after a conflict. Each probe
-//! takes a round trip, and writes wait for the last one. But a voter names its last entry when it votes. If the
-//! leader has that entry, their logs are equal up to it (Log Matching Property, Raft paper, section 5.3), and
-//! [`KnownMatch`] answers the probes without the network. So waiting writes travel right behind the leader's
-//! first entry. Any other follower is asked for its last entry, and gets the entries after that one.
+//! openraft probes the end of the leader's log first, and searches further back after a conflict.
+//! Each probe takes a round trip, and writes wait for the last one. But a voter names its last
+//! entry when it votes. If the leader has that entry, their logs are equal up to it (Log Matching
+//! Property, Raft paper, section 5.3), and [`KnownMatch`] answers the probes without the network.
+//! So waiting writes travel right behind the leader's first entry. Any other follower is asked for
+//! its last entry, and gets the entries after that one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,9 +57,9 @@ impl MatchFinder {
 
     /// Returns the entry that the follower named with its vote, if this leader has it too.
     ///
-    /// The vote counts as an acknowledgement of that entry: it was synced after the entry, and shuts
-    /// out all older leaders. This commits nothing, because the entry is of an older term. It starts
-    /// the leader's lease, which no read trusts.
+    /// The vote counts as an acknowledgement of that entry: it was synced after the entry, and
+    /// shuts out all older leaders. This commits nothing, because the entry is of an older term. It
+    /// starts the leader's lease, which no read trusts.
     pub fn take_vote(&self, probe: &AppendRequest) -> Option<LogId> {
         let term = probe.vote.leader_id.term;
         let voter_log = self.voter_logs.0.lock().remove(&self.follower)?;

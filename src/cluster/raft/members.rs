@@ -1,5 +1,5 @@
-//! Reads and changes Raft's configuration. `membership::converge` decides on the changes. Begin with
-//! [`Consensus::change_config`].
+//! Reads and changes Raft's configuration. `membership::converge` decides on the changes. Begin
+//! with [`Consensus::change_config`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,8 +70,8 @@ impl Consensus {
         configs.iter().any(|config| config.get_node(&id.0).is_some())
     }
 
-    /// Returns true if the node `name` with this Raft id was removed or replaced, and Raft no longer
-    /// needs it.
+    /// Returns true if the node `name` with this Raft id was removed or replaced, and Raft no
+    /// longer needs it.
     pub fn is_expelled(&self, name: &NodeName, id: RaftId) -> bool {
         self.table().status(name, id).is_dismissed() && !self.is_listed(id)
     }

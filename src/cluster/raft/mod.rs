@@ -463,7 +463,8 @@ impl Consensus {
         (role, view::quorum_acked_at(&metrics).map(|at| clock::millis(at.elapsed())))
     }
 
-    /// Returns the voters that denied this node their vote in the present election, with their reasons.
+    /// Returns the voters that denied this node their vote in the present election, with their
+    /// reasons.
     pub fn denials(&self) -> Vec<VoteDenial> {
         // A node without a leader asks again after each election timeout.
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_max_ms);

@@ -234,8 +234,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 /// Drops a request without entries if another follows within [`COMMIT_LINGER`]. This is safe,
 /// because openraft treats acknowledgements as cumulative.
 ///
-/// Requests with uncommitted entries raise the commit index at most once per [`COMMIT_INTERVAL`], so
-/// that a busy follower applies several entries together. The commit of those entries then sends
+/// Requests with uncommitted entries raise the commit index at most once per [`COMMIT_INTERVAL`],
+/// so that a busy follower applies several entries together. The commit of those entries then sends
 /// the newest index.
 fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,

@@ -15,7 +15,8 @@ pub fn options(
     Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: timings.heartbeat_interval_ms,
-        // A follower that has acknowledged the last heartbeat, or entries since, is spared the next one.
+        // A follower that has acknowledged the last heartbeat, or entries since, is spared the next
+        // one.
         heartbeat_min_interval: Some(timings.heartbeat_interval_ms * 3 / 2),
         election_timeout_min: timings.election_timeout_min_ms,
         election_timeout_max: timings.election_timeout_max_ms,

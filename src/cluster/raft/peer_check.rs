@@ -1,11 +1,11 @@
-//! The *peer check*: the periodic poll that each member sends to every other member, with or without
-//! a leader. Begin with [`Consensus::check_peers`].
+//! The *peer check*: the periodic poll that each member sends to every other member, with or
+//! without a leader. Begin with [`Consensus::check_peers`].
 //!
 //! Both sides announce their addresses, and compare checkpoints (`rollback`). A check that
 //! succeeds shows where the member is (`peer::addresses`); [`Consensus::locate`] searches for it.
 //! The first check after a disconnection also compares their ledgers (`divergence`).
-//! The request carries a [`HealthReport`] for `monitor`, and the response the member's status. The checks
-//! take turns on the lanes that an election needs, which keeps those connections open.
+//! The request carries a [`HealthReport`] for `monitor`, and the response the member's status. The
+//! checks take turns on the lanes that an election needs, which keeps those connections open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -43,8 +43,8 @@ use crate::view::{LeaderView, Member, ReplicationHealth};
 
 /// The pause between two checks without news, unless the election timeout is shorter.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
-/// A check that is due takes the lane that was unused for longest, if that is at least this long. Idle checks
-/// so visit each of three lanes every six seconds.
+/// A check that is due takes the lane that was unused for longest, if that is at least this long.
+/// Idle checks so visit each of three lanes every six seconds.
 const LANE_TURN: Duration = Duration::from_secs(3);
 /// A lane that was unused for this long makes a check due, before the peer closes its connection.
 const LANE_UNUSED_MAX: Duration = PEER_IDLE_TIMEOUT.saturating_sub(LANE_TURN);
@@ -201,7 +201,8 @@ impl Consensus {
         }
     }
 
-    /// Runs `work`. Returns `None` if this node moves first, or if `member` turns up at a new address.
+    /// Runs `work`. Returns `None` if this node moves first, or if `member` turns up at a new
+    /// address.
     async fn unless_moved<T>(&self, member: &Member, work: impl Future<Output = T>) -> Option<T> {
         let addresses = self.links().addresses();
         let hints = || (addresses.own().raft_addr, self.latest_addrs(member));
@@ -226,8 +227,8 @@ impl Consensus {
             let sent = self.handshake(&member.name, None);
             let result =
                 self.ctx.statuses.poll(&member.name, self.check(&link, member, query)).await;
-            // Whatever has broken this connection has probably broken the others too. An election must
-            // not be the first to find that out.
+            // Whatever has broken this connection has probably broken the others too. An election
+            // must not be the first to find that out.
             result.inspect_err(|_| link.close_idle())?;
             self.checks.update(member.raft_id, |peer| {
                 peer.reached = Some(clock::now());
@@ -247,9 +248,9 @@ impl Consensus {
         }
     }
 
-    /// Waits until a check is due, and returns its link and its query. That takes [`IDLE_INTERVAL`] while
-    /// there is no news: nobody reads the status, this node's handshake still equals `sent`, and the peer
-    /// keeps its connections open. Cancel-safe.
+    /// Waits until a check is due, and returns its link and its query. That takes [`IDLE_INTERVAL`]
+    /// while there is no news: nobody reads the status, this node's handshake still equals `sent`,
+    /// and the peer keeps its connections open. Cancel-safe.
     async fn wait_for_next_check(
         &self,
         background: &Link,
@@ -284,9 +285,9 @@ impl Consensus {
         }
     }
 
-    /// Returns the lanes on which this node needs an open connection to `member`. Two followers must be
-    /// ready for an election. A leader needs no more than it uses, because its connections take time to close
-    /// when it crashes.
+    /// Returns the lanes on which this node needs an open connection to `member`. Two followers
+    /// must be ready for an election. A leader needs no more than it uses, because its connections
+    /// take time to close when it crashes.
     fn lanes_to(&self, member: &Member) -> &'static [Lane] {
         let view = self.view();
         if view.is_leader() {
@@ -509,13 +510,15 @@ impl Consensus {
         self.view().voters().map(|voter| voter.raft_id).eq([self.me()])
     }
 
-    /// Waits until a peer proves that this sole voter's disk is from before that peer had a vote. The node
-    /// must then stop. It cannot just rejoin, because it may have the only copy of some records. Cancel-safe.
+    /// Waits until a peer proves that this sole voter's disk is from before that peer had a vote.
+    /// The node must then stop. It cannot just rejoin, because it may have the only copy of some
+    /// records. Cancel-safe.
     pub async fn wait_until_outdated(&self) {
         self.checks.outdated.cancelled().await;
     }
 
-    /// Ends [`Self::wait_until_outdated`], and returns the response for the peer that had the proof.
+    /// Ends [`Self::wait_until_outdated`], and returns the response for the peer that had the
+    /// proof.
     pub fn stop_as_outdated(&self) -> Rejection {
         self.checks.outdated.cancel();
         Rejection::unavailable("this node has old data, and stops")

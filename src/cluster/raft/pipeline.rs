@@ -76,8 +76,8 @@ pub(super) struct Replicator {
 /// What the latest result says about the follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FollowerState {
-    /// It may reject the next batch. So a session begins with a unary RPC, whose connection survives
-    /// a rejection.
+    /// It may reject the next batch. So a session begins with a unary RPC, whose connection
+    /// survives a rejection.
     Unknown,
     /// Its log matches up to this entry, which openraft's search approaches.
     Matched(KnownMatch),

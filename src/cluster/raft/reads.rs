@@ -3,8 +3,8 @@
 //!
 //! The leader has every acknowledged record, unless it has been deposed. So after a read arrives,
 //! it confirms its leadership with a quorum, and returns the index that must be applied before the
-//! read is served. One round serves all reads queued at its start. openraft's own ReadIndex would believe
-//! the acknowledgements of `heartbeat` and `log_match`, which may predate the read.
+//! read is served. One round serves all reads queued at its start. openraft's own ReadIndex would
+//! believe the acknowledgements of `heartbeat` and `log_match`, which may predate the read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,8 +112,8 @@ fn is_quorum(membership: &StoredMembership, nodes: &BTreeSet<u64>) -> bool {
     configs.all(|voters| voters.intersection(nodes).count() >= majority(voters.len()))
 }
 
-/// Calls `read` in the Raft task. Unlike openraft's `with_raft_state`, this logs no error if the future is
-/// dropped, as it is when a peer disconnects.
+/// Calls `read` in the Raft task. Unlike openraft's `with_raft_state`, this logs no error if the
+/// future is dropped, as it is when a peer disconnects.
 ///
 /// # Errors
 /// Raft has stopped.

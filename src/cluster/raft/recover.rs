@@ -95,7 +95,8 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
     })
 }
 
-/// Returns true if the members still depend on the commands of format 3, which this version ignores.
+/// Returns true if the members still depend on the commands of format 3, which this version
+/// ignores.
 ///
 /// # Errors
 /// The store failed, or its data is corrupt.

@@ -198,8 +198,8 @@ impl RollbackGuard {
     /// `current` after `seen` arrives, or a delayed message could be mistaken for a rollback.
     pub fn verify(&self, peer: &NodeName, seen: Option<Checkpoint>, current: Checkpoint) {
         if seen.is_some_and(|seen| seen.raft_id > self.me) {
-            // A successor has this node's name. That is no rollback: the node must stop, and not take
-            // the name back (`membership::follower`).
+            // A successor has this node's name. That is no rollback: the node must stop, and not
+            // take the name back (`membership::follower`).
             return;
         }
         let lost_state = seen.and_then(|seen| self.lost_state(seen, current));

@@ -249,9 +249,10 @@ struct IncomingLedger {
 }
 
 impl IncomingLedger {
-    /// Returns the next bytes. Fails after [`IDLE_TIMEOUT`] if another snapshot has arrived, because a
-    /// sender that has lost its power or its address cannot close its connection. Otherwise it waits
-    /// up to [`PEER_BODY_TIMEOUT`], because a sender on a slow link extends its own timeout.
+    /// Returns the next bytes. Fails after [`IDLE_TIMEOUT`] if another snapshot has arrived,
+    /// because a sender that has lost its power or its address cannot close its connection.
+    /// Otherwise it waits up to [`PEER_BODY_TIMEOUT`], because a sender on a slow link extends its
+    /// own timeout.
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let superseded = async {
             tokio::time::sleep(IDLE_TIMEOUT).await;

@@ -83,7 +83,8 @@ enum TermProgress {
     CaughtUp,
 }
 
-/// Records in the history when this node learns the leader of a term, and when it has caught up with it.
+/// Records in the history when this node learns the leader of a term, and when it has caught up
+/// with it.
 fn record_progress(
     ctx: &RaftContext,
     view: &LeaderView,

@@ -47,8 +47,8 @@ pub async fn publish(replica: Replica) {
                 isolated = Some(elapsed);
             }
             if probes.is_empty() && rules.should_probe(now, &sample) {
-                // A node that is receiving its first snapshot hears a leader, but does not know that
-                // leader's address yet. It counts as joining, and not as isolated.
+                // A node that is receiving its first snapshot hears a leader, but does not know
+                // that leader's address yet. It counts as joining, and not as isolated.
                 let is_joining = replica.views.borrow().leader_member().is_none();
                 let probe = submitter.probe_quorum(replica.links.extended(probe_timeout));
                 probes.push(async move { (now, is_joining || probe.await) });

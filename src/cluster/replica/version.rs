@@ -1,8 +1,8 @@
 //! Follows the cluster to a new format.
 //!
 //! Once all members read a newer format, the leader commits `Command::RaiseFormat`
-//! (`membership::converge`). An older binary would drop the new fields of records. So from then on, it
-//! can neither be a peer nor open a data directory.
+//! (`membership::converge`). An older binary would drop the new fields of records. So from then on,
+//! it can neither be a peer nor open a data directory.
 
 use std::sync::Arc;
 use std::time::Duration;

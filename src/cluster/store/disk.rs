@@ -93,8 +93,8 @@ impl Disk {
         result.inspect_err(|error| self.record_error(error))
     }
 
-    /// Records that `free` bytes are free, and returns the delay until the next check. A fuller disk
-    /// is checked more often.
+    /// Records that `free` bytes are free, and returns the delay until the next check. A fuller
+    /// disk is checked more often.
     pub fn record_free_bytes(&self, free: u64) -> Duration {
         self.free_space.send_if_modified(|free_space| {
             let next = match free_space {

@@ -45,8 +45,9 @@ pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(copies.into_iter().filter(|path| path.try_exists().unwrap_or(true)).collect())
 }
 
-/// Returns the directories that `start-over` has set aside beside `data_dir`, the `others`, and the copies that
-/// `recover` made of them. They may have this ledger or an unrelated one. Blocks on the disk.
+/// Returns the directories that `start-over` has set aside beside `data_dir`, the `others`, and the
+/// copies that `recover` made of them. They may have this ledger or an unrelated one. Blocks on the
+/// disk.
 ///
 /// # Errors
 /// One of these directories, or their parent, cannot be read.

@@ -236,7 +236,8 @@ impl DataDir {
         }
     }
 
-    /// Opens and locks an existing data directory, even if it is marked as corrupt. Blocks on the disk.
+    /// Opens and locks an existing data directory, even if it is marked as corrupt. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// The directory is locked, has a newer format, or has no readable identity.
@@ -276,7 +277,8 @@ impl DataDir {
         quarantine::mark_corrupt(path, cause)
     }
 
-    /// Deletes the corruption marker, so that the node starts with its data again. Blocks on the disk.
+    /// Deletes the corruption marker, so that the node starts with its data again. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// There is no marker, or the disk failed.
@@ -286,8 +288,8 @@ impl DataDir {
         files::sync_dir(&self.path)
     }
 
-    /// Returns the quarantine directory of a node that has rejoined its cluster, and has not created
-    /// its new store yet. Returns `None` if there is no corruption marker.
+    /// Returns the quarantine directory of a node that has rejoined its cluster, and has not
+    /// created its new store yet. Returns `None` if there is no corruption marker.
     pub fn quarantine_dir(&self) -> Option<PathBuf> {
         self.marker().map(|marker| marker.subdir(&self.path))
     }
@@ -315,7 +317,8 @@ impl DataDir {
         json.map(|json| parse_identity(path, json)).transpose()
     }
 
-    /// Like [`Self::peek`], but returns the identity only if it is readable, and belongs to a cluster.
+    /// Like [`Self::peek`], but returns the identity only if it is readable, and belongs to a
+    /// cluster.
     pub fn peek_member(path: &Path) -> Option<Identity> {
         Self::peek(path).ok()?.filter(|identity| identity.cluster_uuid.is_some())
     }
@@ -381,8 +384,8 @@ impl DataDir {
         save_json(&self.path, file, value)
     }
 
-    /// Saves the cluster secret, as encoded by [`stegcluster_platform::auth::SecretText::to_file`]. Blocks on the
-    /// disk.
+    /// Saves the cluster secret, as encoded by [`stegcluster_platform::auth::SecretText::to_file`].
+    /// Blocks on the disk.
     ///
     /// # Errors
     /// The disk failed.

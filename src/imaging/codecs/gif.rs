@@ -1,7 +1,7 @@
 //! Decodes the first frame of a GIF with the `gif` crate.
 //!
-//! The decoder of `image` would change pixel digests. It adds an alpha channel to an opaque GIF, and
-//! crops a frame that exceeds the canvas.
+//! The decoder of `image` would change pixel digests. It adds an alpha channel to an opaque GIF,
+//! and crops a frame that exceeds the canvas.
 
 use gif::{ColorOutput, DecodeOptions, Decoder, Frame};
 

@@ -1,8 +1,8 @@
 //! Decodes the primary image of a HEIC or AVIF file. Both use the HEIF container (ISO/IEC
 //! 23008-12), which `heifer-isobmff` parses.
 //!
-//! Begin with [`PrimaryImage`]. An image is a grid of coded frames, often a single one. The frames are
-//! decoded one at a time, straight into the cropped raster.
+//! Begin with [`PrimaryImage`]. An image is a grid of coded frames, often a single one. The frames
+//! are decoded one at a time, straight into the cropped raster.
 
 use heifer_isobmff::boxes::{ColorInfo, Property};
 use heifer_isobmff::{BoxIter, HeifFile, ItemId};
@@ -52,8 +52,8 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     Ok(header)
 }
 
-/// Hashes the origin of the crop, and the coded frames. Returns `None` if a frame is missing, or if the
-/// frames overlap so much that they exceed the file.
+/// Hashes the origin of the crop, and the coded frames. Returns `None` if a frame is missing, or if
+/// the frames overlap so much that they exceed the file.
 fn coded_digest(
     heif: &HeifFile<'_>,
     primary: &PrimaryImage<'_>,

@@ -349,8 +349,8 @@ impl<'a> Page<'a> {
         ranges.map(|(offset, size)| file.get(offset as usize..)?.get(..size as usize)).collect()
     }
 
-    /// Hashes the coded chunks, and the tags that give them their meaning. Returns `None` if a chunk is
-    /// missing, or if the chunks overlap so much that they exceed the file.
+    /// Hashes the coded chunks, and the tags that give them their meaning. Returns `None` if a
+    /// chunk is missing, or if the chunks overlap so much that they exceed the file.
     fn coded_digest(&mut self, file: &[u8]) -> Option<Digest> {
         let chunks = self.coded_chunks(file)?;
         if chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > file.len() {

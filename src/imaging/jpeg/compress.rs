@@ -1,8 +1,9 @@
 //! Compresses pixels to a baseline JPEG, and keeps the luma coefficients from before quantisation.
 //! Begin with [`compress`].
 //!
-//! The file is byte for byte what libjpeg-turbo writes with its defaults, so nothing in it points to
-//! this program. That fixes the rounding of each step. No library returns the unquantised values.
+//! The file is byte for byte what libjpeg-turbo writes with its defaults, so nothing in it points
+//! to this program. That fixes the rounding of each step. No library returns the unquantised
+//! values.
 
 use std::convert::Infallible;
 
@@ -48,8 +49,8 @@ type IntBlock = [[i32; 8]; 8];
 pub struct CompressedImage {
     /// A JFIF file without metadata.
     pub file: Vec<u8>,
-    /// The luma coefficients before quantisation, times [`UNQUANTISED_SCALE`]. The layout is that of
-    /// [`DctPlane::values`](super::DctPlane::values).
+    /// The luma coefficients before quantisation, times [`UNQUANTISED_SCALE`]. The layout is that
+    /// of [`DctPlane::values`](super::DctPlane::values).
     pub unquantised: Vec<i16>,
 }
 

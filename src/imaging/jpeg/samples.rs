@@ -42,8 +42,8 @@ pub struct Planes {
     pub skipped_error: Option<JpegError>,
 }
 
-/// Like [`decode_luma`], and also decodes the chroma. Needs [`coefficient_bytes`] of memory, and one
-/// more byte per pixel.
+/// Like [`decode_luma`], and also decodes the chroma. Needs [`coefficient_bytes`] of memory, and
+/// one more byte per pixel.
 ///
 /// # Errors
 /// See [`decode_luma`].

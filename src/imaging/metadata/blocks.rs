@@ -21,8 +21,8 @@ pub(super) struct Blocks<'a> {
 }
 
 impl Blocks<'_> {
-    /// Reads the fields. XMP counts first and Exif last, because editors write XMP, and cameras leave
-    /// captions such as `OLYMPUS DIGITAL CAMERA` in their Exif data.
+    /// Reads the fields. XMP counts first and Exif last, because editors write XMP, and cameras
+    /// leave captions such as `OLYMPUS DIGITAL CAMERA` in their Exif data.
     pub fn read(&self) -> Fields {
         let mut fields = Fields::default();
         self.xmp_packets().for_each(|packet| xmp::read(packet, &mut fields));
@@ -39,7 +39,8 @@ impl Blocks<'_> {
         xmp_bytes.fold(exif_bytes, usize::max)
     }
 
-    /// Iterates over the packets that are read. A TIFF has its packet in a tag, and so do some JPEGs.
+    /// Iterates over the packets that are read. A TIFF has its packet in a tag, and so do some
+    /// JPEGs.
     fn xmp_packets(&self) -> impl Iterator<Item = &[u8]> {
         first(&self.xmp).chain(self.tag_value(XMP_TAG))
     }

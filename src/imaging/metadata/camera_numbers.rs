@@ -1,4 +1,5 @@
-//! Keeps the lengths and offsets in a camera's Exif data true after an embed. Begin with [`correct`].
+//! Keeps the lengths and offsets in a camera's Exif data true after an embed. Begin with
+//! [`correct`].
 //!
 //! Nikon's maker note states the length of the scan, and Samsung's the offset of a preview behind
 //! the image. A stale number shows that the file was changed. This module knows no camera: it looks
@@ -61,7 +62,8 @@ impl ByteOrder {
         }
     }
 
-    /// Returns the type and the count of an IFD entry whose value is one LONG (TIFF 6.0, section 2).
+    /// Returns the type and the count of an IFD entry whose value is one LONG (TIFF 6.0, section
+    /// 2).
     fn single_long(self) -> &'static [u8] {
         match self {
             Self::Big => b"\0\x04\0\0\0\x01",
@@ -86,14 +88,16 @@ fn maker_note(exif: &[u8]) -> Option<Range<usize>> {
     Some(entry.offset..entry.offset + entry.value.len())
 }
 
-/// Iterates over each length and offset that a camera might state, if it depends on the scan. A cover
-/// and its stego image give them in the same order. `tiff_start` is the offset of the Exif data.
+/// Iterates over each length and offset that a camera might state, if it depends on the scan. A
+/// cover and its stego image give them in the same order. `tiff_start` is the offset of the Exif
+/// data.
 fn measures(file: &[u8], tiff_start: usize) -> impl Iterator<Item = u32> {
     let first = |kind| segments(file).find(|it| it.kind == kind).map_or(0..0, |it| it.bytes);
     let scan_header = first(SOS);
     // A number counts from the file's start, the Exif data, the tables, or the scan.
     let starts = [0, tiff_start, first(DQT).start, scan_header.start, scan_header.end];
-    // It counts up to the end of the image, with or without its marker, of the file, or up to a preview.
+    // It counts up to the end of the image, with or without its marker, of the file, or up to a
+    // preview.
     let end = primary_end(file);
     let ends =
         [end.saturating_sub(2), end, file.len()].into_iter().chain(appended_images(file, end));
@@ -129,8 +133,8 @@ mod tests {
             .concat()
     }
 
-    /// Returns a file whose maker note states the length of the scan, and in the other byte order the
-    /// offset of the preview.
+    /// Returns a file whose maker note states the length of the scan, and in the other byte order
+    /// the offset of the preview.
     fn camera_file(stated_bytes: u32, scan_bytes: u32) -> Vec<u8> {
         let note = |offset: u32| {
             [

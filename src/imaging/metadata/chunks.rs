@@ -20,8 +20,8 @@ const METRES_PER_INCH: f64 = 0.0254;
 
 /// Maximum number of allow-listed texts that are read.
 const TEXTS_MAX: usize = 32;
-/// Maximum compressed size of a profile, and of all texts together. A megabyte of empty deflate blocks
-/// has no output, but took 2.5 s in a development build.
+/// Maximum compressed size of a profile, and of all texts together. A megabyte of empty deflate
+/// blocks has no output, but took 2.5 s in a development build.
 const DEFLATED_PROFILE_BYTES_MAX: usize = 2 << 20;
 const DEFLATED_TEXTS_BYTES_MAX: usize = 1 << 20;
 
@@ -96,8 +96,8 @@ pub(super) fn stored_chunks(file: &[u8]) -> impl Iterator<Item = StoredChunk<'_>
     })
 }
 
-/// Returns the chunks that affect rendering, without inflating them. Skips corrupt and misplaced ones,
-/// and duplicates, which some readers reject.
+/// Returns the chunks that affect rendering, without inflating them. Skips corrupt and misplaced
+/// ones, and duplicates, which some readers reject.
 pub(super) fn colour_chunks(file: &[u8]) -> Vec<Chunk> {
     let mut chunks: Vec<Chunk> = Vec::new();
     for chunk in stored_chunks(file).take_while(|chunk| chunk.kind != b"IDAT") {

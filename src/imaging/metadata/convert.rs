@@ -16,7 +16,8 @@ use crate::colour::Cicp;
 use crate::loss::Loss;
 use crate::riff::{lossy_frame_size, webp_chunks};
 
-/// The allow-listed metadata of a decoded image. It has no orientation, because the image is upright.
+/// The allow-listed metadata of a decoded image. It has no orientation, because the image is
+/// upright.
 #[derive(Debug, Clone, Default)]
 pub struct ImageMetadata {
     /// What affects rendering, as PNG chunks: no other format can state all of it.
@@ -181,8 +182,8 @@ impl ImageMetadata {
         out
     }
 
-    /// Returns the colour space of the samples, if it is known and is not sRGB. The metadata then no
-    /// longer declares it, so the caller must convert the samples.
+    /// Returns the colour space of the samples, if it is known and is not sRGB. The metadata then
+    /// no longer declares it, so the caller must convert the samples.
     pub fn take_rgb_space(&mut self) -> Option<RgbSpace> {
         let space = match self.profile().or_else(|| self.cicp_profile()) {
             Some(profile) => RgbSpace::from_profile(&profile)?,
@@ -197,7 +198,8 @@ impl ImageMetadata {
         Some(space)
     }
 
-    /// Returns a profile for the codes in a PNG's `cICP` chunk, unless they mean HDR or a narrow range.
+    /// Returns a profile for the codes in a PNG's `cICP` chunk, unless they mean HDR or a narrow
+    /// range.
     fn cicp_profile(&self) -> Option<Vec<u8>> {
         let &[primaries, transfer, _, 1] = self.colour_chunk(b"cICP")? else { return None };
         let cicp = Cicp::new(primaries.into(), transfer.into());

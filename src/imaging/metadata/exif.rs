@@ -82,7 +82,8 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
             _ => fields.add(property, text.split(';').map(str::to_owned)),
         }
     }
-    // Other sources often have only the day. Another day is a correction, as for a scan of an old print.
+    // Other sources often have only the day. Another day is a correction, as for a scan of an old
+    // print.
     if let Some(date) = read_date(&exif)
         && fields.texts(Property::Date).iter().all(|known| date.starts_with(known))
     {
@@ -216,7 +217,8 @@ fn fits_position(value: &Value) -> bool {
     }
 }
 
-/// Parses a date and a time, with the separators of Exif or ISO 8601. An offset from UTC may follow.
+/// Parses a date and a time, with the separators of Exif or ISO 8601. An offset from UTC may
+/// follow.
 fn parse_date(text: &[u8]) -> Option<DateTime> {
     let (start, rest) = text.split_first_chunk::<19>()?;
     let start = start.map(|byte| match byte {

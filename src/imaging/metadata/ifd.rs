@@ -65,7 +65,8 @@ impl<'a> Tiff<'a> {
     }
 }
 
-/// Returns the size of one value of a field type (TIFF 6.0, section 2), or 0 if the type is unknown.
+/// Returns the size of one value of a field type (TIFF 6.0, section 2), or 0 if the type is
+/// unknown.
 fn type_bytes(field_type: usize) -> usize {
     match field_type {
         1 | 2 | 6 | 7 | 129 => 1,

@@ -57,8 +57,8 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
     }
 }
 
-/// Returns the datasets among Photoshop resources, which may be none. Returns `None` if the resources
-/// before them are corrupt.
+/// Returns the datasets among Photoshop resources, which may be none. Returns `None` if the
+/// resources before them are corrupt.
 fn find_datasets(mut resources: &[u8]) -> Option<&[u8]> {
     while !is_padding(resources) {
         // A name follows the signature and the ID. Its first byte is its length.
@@ -98,8 +98,8 @@ fn take_dataset<'a>(bytes: &mut &'a [u8]) -> Option<Dataset<'a>> {
     Some(Dataset { record, number, value })
 }
 
-/// Returns a Photoshop resource that fits in a JPEG segment, or `None` if there is no text. Leaves out
-/// a property that is too long for IIM, so that readers take the whole text from the XMP.
+/// Returns a Photoshop resource that fits in a JPEG segment, or `None` if there is no text. Leaves
+/// out a property that is too long for IIM, so that readers take the whole text from the XMP.
 pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
     let mut datasets = Vec::new();
     for (property, number, bytes_max) in DATASETS {

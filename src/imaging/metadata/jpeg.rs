@@ -46,8 +46,8 @@ pub fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) 
     (copy, [container_losses(file), fields.losses].concat())
 }
 
-/// Returns an upright JPEG that we encoded, with this metadata. Leaves out a profile of another colour
-/// space.
+/// Returns an upright JPEG that we encoded, with this metadata. Leaves out a profile of another
+/// colour space.
 pub(super) fn with_metadata(file: &[u8], mut profile: Option<&[u8]>, fields: &Fields) -> Vec<u8> {
     let is_grey = matches!(frame_header(file), Some([_, _, _, _, _, 1, ..]));
     profile.take_if(|profile| !icc::matches_colour_space(profile, is_grey));
@@ -111,8 +111,8 @@ fn add_jfif_resolution([_, _, unit, x0, x1, y0, y1]: Jfif, fields: &mut Fields) 
     }
 }
 
-/// The metadata of a JPEG, without the identifiers of its segments. Extended XMP is left out: writers
-/// move only the largest properties there, such as a depth map.
+/// The metadata of a JPEG, without the identifiers of its segments. Extended XMP is left out:
+/// writers move only the largest properties there, such as a depth map.
 #[derive(Default)]
 pub(super) struct RawMetadata<'a> {
     jfif: Option<Jfif>,

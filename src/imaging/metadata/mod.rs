@@ -4,9 +4,9 @@
 //! preview, and no location that we do not know of.
 //! A stego JPEG may keep its header: see [`repair_after_embed`].
 //!
-//! Begin with `fields`, the allow-list. `exif`, `xmp` and `iptc` read and write it. `jpeg` gives a JPEG
-//! a new header, and `convert` carries the fields from any format to another. `attachments` finds
-//! gain maps, videos and C2PA manifests.
+//! Begin with `fields`, the allow-list. `exif`, `xmp` and `iptc` read and write it. `jpeg` gives a
+//! JPEG a new header, and `convert` carries the fields from any format to another. `attachments`
+//! finds gain maps, videos and C2PA manifests.
 
 mod attachments;
 mod blocks;
@@ -40,8 +40,9 @@ pub use self::rgb_space::RgbSpace;
 
 use crate::loss::Loss;
 
-/// Corrects the lengths and offsets in the metadata of `stego`, and removes its C2PA manifest. `stego`
-/// must be the JPEG `cover` with other entropy-coded data, and with the same metadata and trailer.
+/// Corrects the lengths and offsets in the metadata of `stego`, and removes its C2PA manifest.
+/// `stego` must be the JPEG `cover` with other entropy-coded data, and with the same metadata and
+/// trailer.
 pub fn repair_after_embed(cover: &[u8], mut stego: Vec<u8>) -> (Vec<u8>, Vec<Loss>) {
     let mut losses = Vec::new();
     if attachments::repair(cover, &mut stego) {

@@ -13,8 +13,8 @@ const VIDEO_POSITIONS: [&[u8]; 2] = [b"\xa9xyz\0", b"location.ISO6709"];
 /// What names the position in an XMP packet.
 const XMP_POSITIONS: [&[u8]; 3] = [b":GPSLatitude", b":GpsLatitude", b":Latitude"];
 
-/// Returns true if a JPEG, or a PNG that we wrote, has a GPS position: in its metadata, or in a preview
-/// or a video that is appended to it.
+/// Returns true if a JPEG, or a PNG that we wrote, has a GPS position: in its metadata, or in a
+/// preview or a video that is appended to it.
 pub fn has_position(file: &[u8]) -> bool {
     if file.starts_with(&SIGNATURE) {
         return read_fields(file).has_position();

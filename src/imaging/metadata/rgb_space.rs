@@ -35,7 +35,8 @@ pub struct RgbSpace {
 }
 
 impl RgbSpace {
-    /// Returns the space of an ICC profile, or `None` unless it has three primaries and their curves.
+    /// Returns the space of an ICC profile, or `None` unless it has three primaries and their
+    /// curves.
     pub(super) fn from_profile(profile: &[u8]) -> Option<Self> {
         let primary = |signature| {
             let data = tag_data(profile, signature)?.strip_prefix(b"XYZ ")?;
@@ -66,8 +67,8 @@ impl RgbSpace {
                 .all(|(light, signal)| (light_to_srgb(*light) - signal).abs() < CURVE_TOLERANCE)
     }
 
-    /// Converts an opaque 8-bit image in place, and clips the colours that sRGB lacks. Leaves a grey
-    /// image as it is.
+    /// Converts an opaque 8-bit image in place, and clips the colours that sRGB lacks. Leaves a
+    /// grey image as it is.
     ///
     /// # Panics
     /// If the image has alpha, or 16 bits.

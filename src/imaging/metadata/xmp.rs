@@ -1,5 +1,5 @@
-//! Reads the allow-listed fields from an XMP packet (ISO 16684-1) with `roxmltree`, and writes them as
-//! a new packet.
+//! Reads the allow-listed fields from an XMP packet (ISO 16684-1) with `roxmltree`, and writes them
+//! as a new packet.
 
 use memchr::{memchr, memchr_iter, memchr2, memchr2_iter, memmem};
 use roxmltree::{Document, Node};
@@ -8,7 +8,8 @@ use super::fields::{Fields, Property, without_controls};
 use crate::limits::IMAGE_METADATA_BYTES_MAX;
 use crate::loss::Loss;
 
-/// Maximum number of tags and attributes. That allows Photoshop's list of 45,000 document ancestors.
+/// Maximum number of tags and attributes. That allows Photoshop's list of 45,000 document
+/// ancestors.
 const MARKUP_MAX: usize = 100_000;
 /// Maximum number of namespace declarations. The parser's memory is quadratic in it.
 const NAMESPACES_MAX: usize = 1000;

@@ -1,6 +1,8 @@
-//! Opens the connections of ureq, and checks who is at the other end. Begin with [`ServerConnector`].
+//! Opens the connections of ureq, and checks who is at the other end. Begin with
+//! [`ServerConnector`].
 //!
-//! The TLS of ureq takes no verifier, so it could not accept the pinned certificate of the own node.
+//! The TLS of ureq takes no verifier, so it could not accept the pinned certificate of the own
+//! node.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Fetches what the nodes have seen of failovers, and aligns it with this machine's clock. Begin with
-//! [`HistoryCollector`].
+//! Fetches what the nodes have seen of failovers, and aligns it with this machine's clock. Begin
+//! with [`HistoryCollector`].
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use super::{Client, Server};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The histories of the nodes, including those of processes that have ended since they were fetched.
+/// The histories of the nodes, including those of processes that have ended since they were
+/// fetched.
 #[derive(Debug, Clone)]
 pub struct HistoryCollector {
     /// The zero of the observer's clock.
@@ -37,8 +38,8 @@ impl HistoryCollector {
         &self.histories
     }
 
-    /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a node that
-    /// does not respond, and then returns false.
+    /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a
+    /// node that does not respond, and then returns false.
     pub fn collect(&mut self, client: &Client, first_term: u64) -> bool {
         let responses = client.servers().map_concurrently(|it| self.fetch(client, it, first_term));
         let fetched: Vec<AlignedHistory> = responses.into_iter().flatten().collect();

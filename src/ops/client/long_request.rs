@@ -1,11 +1,13 @@
 //! Waits for a response as long as its node shows that it runs. Begin with
 //! [`Client::waiting_for_work`].
 //!
-//! No fixed timeout suits an image: a slow node needs minutes, and a frozen one should cost seconds. A
-//! node limits the time of each request itself. So the client has to notice a node that has stopped.
+//! No fixed timeout suits an image: a slow node needs minutes, and a frozen one should cost
+//! seconds. A node limits the time of each request itself. So the client has to notice a node that
+//! has stopped.
 //!
-//! A probe cannot see that a NAT has dropped the request's connection, or that a load balancer has given
-//! the request to a frozen node. So an attempt also has a timeout, which doubles whenever it expires.
+//! A probe cannot see that a NAT has dropped the request's connection, or that a load balancer has
+//! given the request to a frozen node. So an attempt also has a timeout, which doubles whenever it
+//! expires.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -28,9 +30,9 @@ pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node is probed after this fraction of the silence that ends its requests.
 const PROBES_PER_SILENCE: u32 = 4;
-/// The timeout of a request's first attempt, and the limit of its growth. The first is twice what a node
-/// allows a small job by default, with its wait in the queue. The last leaves the largest job two minutes of
-/// waiting.
+/// The timeout of a request's first attempt, and the limit of its growth. The first is twice what a
+/// node allows a small job by default, with its wait in the queue. The last leaves the largest job
+/// two minutes of waiting.
 pub const WORK_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_mins(3)..=JOB_TIMEOUT_MAX.saturating_add(Duration::from_mins(2));
 
@@ -44,11 +46,13 @@ pub(super) struct LongRequests {
     watches: Vec<Mutex<ServerWatch>>,
 }
 
-/// The requests to one server. Each takes an agent for itself, because only a whole agent can be aborted.
+/// The requests to one server. Each takes an agent for itself, because only a whole agent can be
+/// aborted.
 #[derive(Default)]
 struct ServerWatch {
     idle: Vec<Agent>,
-    /// The agents of the requests in flight, by their threads. The watcher removes those that it aborts.
+    /// The agents of the requests in flight, by their threads. The watcher removes those that it
+    /// aborts.
     in_flight: HashMap<ThreadId, Agent>,
     /// The server's last sign of life, or the start of the wait for one.
     last_heard: Option<Instant>,
@@ -81,9 +85,10 @@ impl ServerWatch {
 }
 
 impl Client {
-    /// Makes each attempt of a request with retries last as long as its node runs, within `work_timeouts`.
-    /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does not count the first
-    /// attempt on each node. A request leaves its node after `silence_before_retry`, if another one responds.
+    /// Makes each attempt of a request with retries last as long as its node runs, within
+    /// `work_timeouts`. [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does
+    /// not count the first attempt on each node. A request leaves its node after
+    /// `silence_before_retry`, if another one responds.
     pub fn waiting_for_work(
         self,
         work_timeouts: RangeInclusive<Duration>,
@@ -155,7 +160,8 @@ impl LongRequests {
         })
     }
 
-    /// Returns the agent for this thread's request to the server at `index`, and has that server watched.
+    /// Returns the agent for this thread's request to the server at `index`, and has that server
+    /// watched.
     fn begin(self: &Arc<Self>, client: &Client, index: usize) -> Agent {
         let idle = self.watches[index].lock().idle.pop();
         let agent = idle.unwrap_or_else(|| client.new_agent());
@@ -174,8 +180,8 @@ impl LongRequests {
         agent
     }
 
-    /// Aborts the requests to the server at `index` whenever it has been silent for too long. Returns once
-    /// none is in flight.
+    /// Aborts the requests to the server at `index` whenever it has been silent for too long.
+    /// Returns once none is in flight.
     fn watch(&self, client: &Client, index: usize) {
         let server = client.servers.nth(index);
         let watch = &self.watches[index];
@@ -188,7 +194,8 @@ impl LongRequests {
             if silence() < interval {
                 continue;
             }
-            // If this machine has a new address, a probe succeeds, but the requests' connections are dead.
+            // If this machine has a new address, a probe succeeds, but the requests' connections
+            // are dead.
             let source =
                 dns::cached(server.address()).first().map(|it| own_address::source_for(it.ip()));
             if last_source.replace(source).is_some_and(|last| last != source) {

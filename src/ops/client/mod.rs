@@ -73,8 +73,8 @@ pub struct RetryPolicy {
     /// Timeout for the request, including all retries.
     pub total_timeout: Duration,
     /// How long to retry while no server accepts connections or has a quorum. After that, all
-    /// further requests fail fast. Nodes in solo mode have waited already, so a request that they all
-    /// reject fails at once. `None` disables this circuit breaker.
+    /// further requests fail fast. Nodes in solo mode have waited already, so a request that they
+    /// all reject fails at once. `None` disables this circuit breaker.
     pub outage_timeout: Option<Duration>,
     /// Maximum number of attempts per request.
     pub attempts_max: u32,
@@ -148,8 +148,8 @@ pub struct MarkRequest<'a> {
 
 /// A blocking API client. Clones share their connection pool and per-server state.
 ///
-/// A request goes to the least busy server, is retried on the others, and fails with [`RetryError`].
-/// Methods that take a `server` make one attempt, and fail with [`ClientError`].
+/// A request goes to the least busy server, is retried on the others, and fails with
+/// [`RetryError`]. Methods that take a `server` make one attempt, and fail with [`ClientError`].
 #[derive(Clone)]
 pub struct Client {
     servers: Servers,
@@ -212,9 +212,10 @@ impl Client {
         }
     }
 
-    /// Returns a clone for requests that belong together. The first one goes to the least busy server, or
-    /// to the first of several. The others stay with the server that responded last, until it fails. That
-    /// node has the image in its cache, and its stale reads agree with each other.
+    /// Returns a clone for requests that belong together. The first one goes to the least busy
+    /// server, or to the first of several. The others stay with the server that responded last,
+    /// until it fails. That node has the image in its cache, and its stale reads agree with each
+    /// other.
     pub fn session(&self) -> Self {
         Self { routing: Routing::Session(Arc::default()), ..self.clone() }
     }
@@ -384,9 +385,9 @@ impl Client {
         self.servers.map_concurrently(|server| self.status(server, timeout))
     }
 
-    /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. Once the
-    /// response has begun, only a pause of a minute is a timeout. A server whose files are missing may
-    /// seal the keys with `secret`.
+    /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. Once
+    /// the response has begun, only a pause of a minute is a timeout. A server whose files are
+    /// missing may seal the keys with `secret`.
     ///
     /// This is an admin request. It uses the node's admin token if `server` runs on this host.
     ///

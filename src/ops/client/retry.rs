@@ -28,8 +28,8 @@ pub fn jittered(time: Duration, min_factor: f64) -> Duration {
     time.mul_f64(rand::random_range(min_factor..=1.0))
 }
 
-/// How long a server is avoided after a failure, so that a dead host does not cost a connect timeout on
-/// every request.
+/// How long a server is avoided after a failure, so that a dead host does not cost a connect
+/// timeout on every request.
 pub const COOLDOWN: Duration = Duration::from_secs(1);
 
 /// What all requests of a client know about one server.
@@ -58,8 +58,8 @@ pub struct Attempts {
 }
 
 impl ServerState {
-    /// Returns the failure for which the server is avoided. After its cooldown, the server gets one request
-    /// at a time until it responds.
+    /// Returns the failure for which the server is avoided. After its cooldown, the server gets one
+    /// request at a time until it responds.
     fn recent_failure(&self, now: Instant) -> Option<FailedAttempt> {
         self.failure.filter(|failure| now < failure.cooldown_end || self.outstanding > 0)
     }
@@ -68,7 +68,8 @@ impl ServerState {
 /// What decides between servers that respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Preference {
-    /// The server with the fewest outstanding requests. Among equal ones, the first from this index onwards.
+    /// The server with the fewest outstanding requests. Among equal ones, the first from this index
+    /// onwards.
     LeastBusyFrom(usize),
     /// This server, however busy it is.
     Server(usize),
@@ -83,7 +84,8 @@ pub enum NextAttempt {
     Wait(Duration),
 }
 
-/// Chooses the server for a request's next attempt. `states` and `tried` have one element for each server.
+/// Chooses the server for a request's next attempt. `states` and `tried` have one element for each
+/// server.
 pub fn next_attempt(
     states: &[ServerState],
     tried: &[Attempts],

@@ -55,14 +55,17 @@ pub enum Provenance {
     User,
     /// A node of the user has said on its Unix socket that it listens there.
     OwnNode,
-    /// It is hearsay, such as a list of members, but the trusted certificates are the user's choice.
+    /// It is hearsay, such as a list of members, but the trusted certificates are the user's
+    /// choice.
     Hearsay,
-    /// Nobody vouches for it. The node of another user may even have supplied the trusted certificates.
+    /// Nobody vouches for it. The node of another user may even have supplied the trusted
+    /// certificates.
     Stranger,
 }
 
 impl Server {
-    /// Returns true if the server may get files, names, passphrases and tokens. No other code decides that.
+    /// Returns true if the server may get files, names, passphrases and tokens. No other code
+    /// decides that.
     pub fn is_trusted(&self) -> bool {
         match self.provenance {
             Provenance::User => true,
@@ -182,8 +185,8 @@ impl AdminRelay {
         Self { node, server, token: Arc::new(Mutex::new(token)) }
     }
 
-    /// Calls `send` with the token. After a 401, fetches the token again and repeats the call, because a
-    /// new `serve` has a new token.
+    /// Calls `send` with the token. After a 401, fetches the token again and repeats the call,
+    /// because a new `serve` has a new token.
     pub(super) fn with_token<T>(
         &self,
         send: impl Fn(&Token) -> Result<T, ClientError>,
@@ -304,7 +307,8 @@ impl Servers {
         self.list.iter()
     }
 
-    /// Calls `request` for all servers at once, and returns the results in the order of the servers.
+    /// Calls `request` for all servers at once, and returns the results in the order of the
+    /// servers.
     pub(crate) fn map_concurrently<T: Send>(
         &self,
         request: impl Fn(&Server) -> T + Sync,
@@ -328,8 +332,8 @@ fn dedup(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
 impl FromStr for Servers {
     type Err = ParseServerError;
 
-    /// Parses a comma-separated list. An entry may also be one of `serve --peers`, whose name and Raft port
-    /// do not matter here.
+    /// Parses a comma-separated list. An entry may also be one of `serve --peers`, whose name and
+    /// Raft port do not matter here.
     fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let parts = text.split(',').filter(|part| !part.trim().is_empty());
         let parse = |part: &str| match part.split_once('=') {

@@ -28,7 +28,8 @@ impl TestRun {
         Self(clock::uuid_v4().into())
     }
 
-    /// Calls `work`, and meanwhile adds a record every few seconds, so that the run does not expire.
+    /// Calls `work`, and meanwhile adds a record every few seconds, so that the run does not
+    /// expire.
     pub fn renew_during<T>(&self, servers: &Servers, work: impl FnOnce() -> T) -> T {
         let client = uninterruptible_client(servers);
         let done = StopSignal::new();

@@ -4,10 +4,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use stegcluster_platform::observe::log::escape_controls;
 
-/// Parses `body`, and replaces each control character in its strings with an escape such as `\n`. So no
-/// text from a server can begin a line of its own, or control a terminal.
+/// Parses `body`, and replaces each control character in its strings with an escape such as `\n`.
+/// So no text from a server can begin a line of its own, or control a terminal.
 pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
-    // JSON writes the control characters of ASCII with a backslash. The command's output escapes the others.
+    // JSON writes the control characters of ASCII with a backslash. The command's output escapes
+    // the others.
     if !body.contains(&b'\\') {
         return serde_json::from_slice(body);
     }

@@ -131,7 +131,8 @@ pub fn send(
     send_tracked(agent, server, token, request, timeout, &|| {})
 }
 
-/// Like [`send`], but calls `on_progress` whenever a part of the request or the response has passed.
+/// Like [`send`], but calls `on_progress` whenever a part of the request or the response has
+/// passed.
 pub fn send_tracked(
     agent: &Agent,
     server: &str,

@@ -110,7 +110,8 @@ impl Observations {
             || matches!(self.client_ports.get(name), Some(ClientPort::Responds(_)))
     }
 
-    /// Returns true if `member` has responded to this host or to a node, or has sent a request to one.
+    /// Returns true if `member` has responded to this host or to a node, or has sent a request to
+    /// one.
     fn runs(&self, member: &NodeStatus) -> bool {
         let mut rows = self.statuses.iter().flat_map(|status| &status.nodes);
         member.responds
@@ -141,12 +142,14 @@ impl Observations {
             return inbound().any(|(_, row)| is_unreached(row))
                 && !inbound().any(|(_, row)| row.responds);
         }
-        // No other node has sent its status. If no link works, this node's firewall may be the cause.
+        // No other node has sent its status. If no link works, this node's firewall may be the
+        // cause.
         self.broken_link().is_some()
             && !self.links().any(|(_, row)| row.responds || row.sends_requests)
     }
 
-    /// Returns why no other node reaches `member`. Returns `None` if one does, or if none has tried.
+    /// Returns why no other node reaches `member`. Returns `None` if one does, or if none has
+    /// tried.
     pub fn absence(&self, member: &NodeStatus) -> Option<Absence> {
         let is_rejected = member.link_failure == Some(LinkFailure::Rejected);
         if self.runs(member) {

@@ -13,7 +13,8 @@ fn name(text: &str) -> NodeName {
     text.parse().unwrap()
 }
 
-/// Returns the status of `own` in a cluster of three, in which the `failures` happen to its requests.
+/// Returns the status of `own` in a cluster of three, in which the `failures` happen to its
+/// requests.
 fn status(own: &str, failures: &[(&str, LinkFailure)]) -> ClusterStatus {
     let row = |id: &str| {
         let link_failure = failures.iter().find(|(to, _)| *to == id).map(|(_, failure)| *failure);

@@ -180,7 +180,8 @@ fn foreign(node: &NodeStatus) -> String {
     )
 }
 
-/// Returns a further sentence, with the full stop before it, for the case that `nodes` never come back.
+/// Returns a further sentence, with the full stop before it, for the case that `nodes` never come
+/// back.
 fn last_resort(nodes: &[&NodeName], loss: Loss) -> String {
     match loss {
         Loss::NoAdvice => String::new(),

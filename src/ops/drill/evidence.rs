@@ -1,5 +1,5 @@
-//! Saves the evidence of a failed drill: the history, every node's ledger, the report, and the logs of
-//! temporary nodes.
+//! Saves the evidence of a failed drill: the history, every node's ledger, the report, and the logs
+//! of temporary nodes.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

@@ -25,8 +25,9 @@ const SUCCESSOR_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const ISOLATION_MS_MAX: u64 = 60_000;
 /// Minimum time that the load runs after a failover.
 const COOL_DOWN: Duration = Duration::from_millis(150);
-/// How long a node may take to record that it has caught up, after its status has shown that. This must
-/// allow several fetches of the histories, whose requests may wait behind images. Tuned on the simulated hotspot.
+/// How long a node may take to record that it has caught up, after its status has shown that. This
+/// must allow several fetches of the histories, whose requests may wait behind images. Tuned on the
+/// simulated hotspot.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The leader that a fault hits.
@@ -107,7 +108,8 @@ impl Drill<'_> {
         Ok(IterationOutcome { report, recovery })
     }
 
-    /// Returns the leader that `status` shows. Finds its server by name, because addresses have aliases.
+    /// Returns the leader that `status` shows. Finds its server by name, because addresses have
+    /// aliases.
     fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
         let name = status.leader_id.clone();
         let name = name.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
@@ -150,7 +152,8 @@ impl Drill<'_> {
         }
     }
 
-    /// Returns the first status of the `survivors` that shows a new leader, or `None` at `deadline`.
+    /// Returns the first status of the `survivors` that shows a new leader, or `None` at
+    /// `deadline`.
     fn await_successor(
         &self,
         victim: &Victim,
@@ -176,8 +179,8 @@ impl Drill<'_> {
         poll_until(deadline, &self.interrupt.graceful, resumed);
     }
 
-    /// Waits until `victim` has caught up with a leader of `term` or later. Returns false on timeout. If
-    /// `exited` is set, only a process that started after that time counts.
+    /// Waits until `victim` has caught up with a leader of `term` or later. Returns false on
+    /// timeout. If `exited` is set, only a process that started after that time counts.
     fn await_return(&self, victim: &Server, term: u64, exited: Option<Instant>) -> bool {
         let mut commit_index = None;
         let has_returned = || {
@@ -203,7 +206,8 @@ impl Drill<'_> {
         statuses.iter().flatten().filter_map(commit).max().map(|(_, commit)| commit)
     }
 
-    /// Fetches the nodes' histories until they show as much as the drill has seen, for a limited time.
+    /// Fetches the nodes' histories until they show as much as the drill has seen, for a limited
+    /// time.
     fn await_timeline(
         &mut self,
         old_term: u64,

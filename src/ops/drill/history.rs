@@ -17,7 +17,8 @@ use crate::load::{Outcome, Sample, SampleSink};
 
 /// Number of recent ids that readers pick from. Small, so that new records are read often.
 const RECENT_MAX: usize = 24;
-/// The timeline of a drill has buckets of this length, or of a multiple if it would exceed [`BUCKETS_MAX`].
+/// The timeline of a drill has buckets of this length, or of a multiple if it would exceed
+/// [`BUCKETS_MAX`].
 const BUCKET: Duration = Duration::from_millis(100);
 const BUCKETS_MAX: usize = 1200;
 
@@ -112,8 +113,8 @@ impl Operation {
     }
 }
 
-/// Counts the writes among `operations` by the time of their completion. With `has_load`, counts only
-/// those of the load.
+/// Counts the writes among `operations` by the time of their completion. With `has_load`, counts
+/// only those of the load.
 pub(super) fn time_buckets(operations: &[Operation], has_load: bool) -> Vec<TimeBucket> {
     let role = if has_load { ClientRole::Load } else { ClientRole::Probe };
     let end = operations.iter().map(|op| op.completed).max().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Runs the iterations of a drill. Each waits for a stable leader, and then `failover` injects one fault.
+//! Runs the iterations of a drill. Each waits for a stable leader, and then `failover` injects one
+//! fault.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::fleet::{is_stable, poll_until};
 use crate::health::most_current;
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the load runs before each fault. Together with the load after the previous one, this exceeds
-/// the minimum time between two campaigns (`campaign_spacing_ms`, 300 by default).
+/// How long the load runs before each fault. Together with the load after the previous one, this
+/// exceeds the minimum time between two campaigns (`campaign_spacing_ms`, 300 by default).
 const WARM_UP: Duration = Duration::from_millis(200);
 /// Maximum random delay before each fault, so that faults do not align with heartbeats.
 const JITTER_MS: u64 = 120;
@@ -78,7 +79,8 @@ impl<'a> Drill<'a> {
         }
     }
 
-    /// Returns how many leaders were elected since `first_term` although no fault had hit the one before.
+    /// Returns how many leaders were elected since `first_term` although no fault had hit the one
+    /// before.
     pub fn spurious_elections(&self, first_term: u64) -> u64 {
         self.leaders.leaders_after(first_term).saturating_sub(self.expected_elections)
     }
@@ -132,8 +134,8 @@ impl<'a> Drill<'a> {
         Ok(None)
     }
 
-    /// Transfers leadership if the leader was also the leader during a fault in `done`, and another voter
-    /// never was. Otherwise the two voters with the highest priority would take turns.
+    /// Transfers leadership if the leader was also the leader during a fault in `done`, and another
+    /// voter never was. Otherwise the two voters with the highest priority would take turns.
     ///
     /// # Errors
     /// Why that voter has not taken over in time.

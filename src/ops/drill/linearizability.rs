@@ -7,7 +7,8 @@
 //!
 //! - An acknowledged write took effect between its invocation and its completion.
 //! - A write of unknown outcome took effect at any time after its invocation, or never.
-//! - So did an embed without a record, which may have been waiting for its commit when solo mode began.
+//! - So did an embed without a record, which may have been waiting for its commit when solo mode
+//!   began.
 //! - A failed write had no effect, so no read may find its record.
 //! - A failed read is ignored.
 

@@ -1,7 +1,8 @@
 //! A Jepsen-style fault drill: runs a workload, injects faults, and checks that no acknowledged
 //! record is lost or duplicated. It uses only the public API.
 //!
-//! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the checkers.
+//! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the
+//! checkers.
 
 pub mod evidence;
 mod failover;

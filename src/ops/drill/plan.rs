@@ -28,7 +28,8 @@ pub struct DrillPlan {
     pub failover_timeout: Duration,
     /// Time limit from the end of the fault until the node is back and has caught up.
     pub rejoin_timeout: Duration,
-    /// How long a node stays frozen. On an overloaded machine, the others need seconds to replace it.
+    /// How long a node stays frozen. On an overloaded machine, the others need seconds to replace
+    /// it.
     #[serde(skip)]
     pub freeze: Duration,
     /// After this time, a crashed or stopped node restarts itself, unless it

@@ -1,4 +1,5 @@
-//! Sends small writes at a fixed rate during a fault. The longest time between their acknowledgements is the pause.
+//! Sends small writes at a fixed rate during a fault. The longest time between their
+//! acknowledgements is the pause.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::fleet::poll_until;
 
 /// Interval between two writes. The servers take turns.
 const WRITE_INTERVAL: Duration = Duration::from_millis(4);
-/// Maximum number of in-flight writes per server. More would pile up during the pause, and then delay other
-/// clients. On a slow machine, they would also slow the failover that they measure.
+/// Maximum number of in-flight writes per server. More would pile up during the pause, and then
+/// delay other clients. On a slow machine, they would also slow the failover that they measure.
 const WRITERS: usize = 2;
 /// Writes succeed for this long before the fault, to warm up the connections.
 const LEAD_IN: Duration = Duration::from_millis(50);
@@ -47,7 +48,8 @@ struct Ack {
 pub(super) struct Acks(Mutex<Vec<Ack>>);
 
 impl Acks {
-    /// Waits until a write succeeds that is sent from now on. Returns false if none has by `deadline`.
+    /// Waits until a write succeeds that is sent from now on. Returns false if none has by
+    /// `deadline`.
     pub fn await_next(&self, deadline: Instant, stop: &StopSignal) -> bool {
         let now = clock::now();
         let is_acked = || self.0.lock().iter().any(|ack| ack.sent >= now).then_some(());
@@ -88,8 +90,8 @@ impl WriteProbe<'_> {
         })
     }
 
-    /// Sends commits at a fixed rate. A server's writer threads share the schedule in `next`, so that a
-    /// stalled write does not delay later ones.
+    /// Sends commits at a fixed rate. A server's writer threads share the schedule in `next`, so
+    /// that a stalled write does not delay later ones.
     fn write(&self, server: &Server, next: &Mutex<Instant>, acks: &Acks, done: &StopSignal) {
         let interval = WRITE_INTERVAL * self.servers.len() as u32;
         loop {

@@ -86,11 +86,13 @@ pub struct DrillConfig {
 pub struct DrillReport {
     /// The version of this report's format.
     pub schema: u32,
-    /// When the drill began, in milliseconds since the Unix epoch. Times in seconds count from here.
+    /// When the drill began, in milliseconds since the Unix epoch. Times in seconds count from
+    /// here.
     pub started_unix_ms: u64,
     /// One for each injected fault, in order.
     pub iterations: Vec<IterationReport>,
-    /// The writes of the load over time. Without load, these are the drill's own writes after each fault.
+    /// The writes of the load over time. Without load, these are the drill's own writes after each
+    /// fault.
     pub timeline: Vec<TimeBucket>,
     /// The statistics and the results of the checks.
     pub summary: DrillSummary,

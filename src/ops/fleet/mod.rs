@@ -254,8 +254,8 @@ impl Fleet {
     /// Sends SIGTERM to node `index`, if it is running.
     fn terminate(&self, index: usize) {
         if let Some(process) = &self.nodes[index].process {
-            // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have been
-            // reused, because the process is not reaped yet.
+            // Ignore errors: `check_alive` reports a process that has exited. The pid cannot have
+            // been reused, because the process is not reaped yet.
             let _ = kill_process(Pid::from_child(process), Signal::TERM);
         }
     }
@@ -435,7 +435,8 @@ fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
-/// Returns true if every node responds, is a healthy member and follows the same leader in the same term.
+/// Returns true if every node responds, is a healthy member and follows the same leader in the same
+/// term.
 pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
     let mut responses = statuses.iter().flatten();
     let Some(first) = responses.next() else { return false };

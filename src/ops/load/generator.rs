@@ -18,11 +18,13 @@ use crate::client::{Client, RetryError, RetryPolicy, Servers, StopSignal};
 /// Stack size of each client thread. A release uses about 32 KiB, far below the 2 MiB default. With
 /// TLS, a development build needs more than 128 KiB.
 const STACK_BYTES: usize = 512 * 1024;
-/// How long an open loop keeps sending its backlog after its end. Unsent requests then count as failed.
+/// How long an open loop keeps sending its backlog after its end. Unsent requests then count as
+/// failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that runs may take for a request. That outlasts the wait in its queue.
 const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
-/// Requests leave a node that is silent for this long. TCP resends a lost connection request after a second.
+/// Requests leave a node that is silent for this long. TCP resends a lost connection request after
+/// a second.
 const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 
 /// What the clients send, and when.
@@ -40,8 +42,8 @@ pub struct LoadPlan {
 /// When requests are due.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Pacing {
-    /// Each client waits for a response before it sends its next request. Without a limit, only a stop
-    /// ends the load.
+    /// Each client waits for a response before it sends its next request. Without a limit, only a
+    /// stop ends the load.
     Closed {
         /// For each client.
         requests_max: Option<u64>,
@@ -52,8 +54,9 @@ pub enum Pacing {
     },
     /// Requests are due at a steady rate, and any free client sends the next one.
     ///
-    /// Latency counts from when a request was due, as in `wrk2`. This avoids coordinated omission, which
-    /// hides a server's stalls from the percentiles (G. Tene, "How NOT to Measure Latency", 2013).
+    /// Latency counts from when a request was due, as in `wrk2`. This avoids coordinated omission,
+    /// which hides a server's stalls from the percentiles (G. Tene, "How NOT to Measure Latency",
+    /// 2013).
     Open {
         /// Requests per second, of all clients together.
         rate_rps: f64,
@@ -90,8 +93,8 @@ pub fn client(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Client
         .waiting_for_work(ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
 }
 
-/// Runs the clients of `plan`, and gives `sink` a sample of each request. Returns when they are done, or
-/// after `stop` or an outage.
+/// Runs the clients of `plan`, and gives `sink` a sample of each request. Returns when they are
+/// done, or after `stop` or an outage.
 ///
 /// # Errors
 /// See [`LoadError`]. A request that fails is a sample, not an error.
@@ -104,7 +107,8 @@ pub fn run(
     let requester = Requester::prepare(client, plan.mode, &plan.data)
         .map_err(|error| LoadError::Preparation(Box::new(error)))?;
     let generator = &Generator { client, requester, plan, stop, sink, next: AtomicU64::new(0) };
-    // The clients wait until this is set. If a thread cannot be spawned, it is `None`, and they exit.
+    // The clients wait until this is set. If a thread cannot be spawned, it is `None`, and they
+    // exit.
     let start = &OnceLock::<Option<Instant>>::new();
     std::thread::scope(|scope| {
         for index in 0..plan.clients {
@@ -204,7 +208,8 @@ mod tests {
         Pacing::Closed { requests_max, duration_max: None, interval }
     }
 
-    /// Runs three clients whose server refuses connections. Each request fails after three attempts.
+    /// Runs three clients whose server refuses connections. Each request fails after three
+    /// attempts.
     fn run_failing(pacing: Pacing, stop: &StopSignal, meter: &LoadMeter) -> LoadStats {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap().to_string().parse().unwrap();

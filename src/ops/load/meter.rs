@@ -16,7 +16,8 @@ use super::series::{TimeBucket, TimeSeries};
 const FAILURE_KINDS_MAX: usize = 8;
 /// The timeline covers at most one day. Later requests count only in the totals.
 const TIMELINE_MAX: usize = 24 * 3600;
-/// The bucket lengths from which a chart chooses, in milliseconds. The last one is enough for ten days.
+/// The bucket lengths from which a chart chooses, in milliseconds. The last one is enough for ten
+/// days.
 const SLICE_MS: [u64; 14] =
     [5, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 30_000, 120_000, 600_000, 7_200_000];
 const SLICES_MAX: usize = 128;
@@ -209,7 +210,8 @@ impl LoadStats {
         self.last_success = self.last_success.max(sample.completed);
     }
 
-    /// Returns the whole run in the shortest buckets that suit its length and its number of requests.
+    /// Returns the whole run in the shortest buckets that suit its length and its number of
+    /// requests.
     pub fn slices(&self) -> Vec<TimeBucket> {
         let requests = self.counts.ok + self.counts.failed;
         let count_max = (requests / SLICE_REQUESTS_MIN).clamp(SLICES_MIN, SLICES_MAX as u64) as u32;

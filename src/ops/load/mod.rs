@@ -1,7 +1,7 @@
 //! Load through the public API, for `bench` and the drill.
 //!
-//! [`run`] runs the clients, and hands over a [`Sample`] of each request. The drill checks the samples. For
-//! `bench`, `meter` summarises them, and `monitor` watches the leader meanwhile.
+//! [`run`] runs the clients, and hands over a [`Sample`] of each request. The drill checks the
+//! samples. For `bench`, `meter` summarises them, and `monitor` watches the leader meanwhile.
 
 mod generator;
 pub mod histogram;

@@ -30,7 +30,8 @@ pub struct LeaderChange {
     pub term: u64,
     /// The term of the leader before it.
     old_term: u64,
-    /// `None` if the nodes' histories lack the failover. Its clock is that of [`LeaderMonitor::collector`].
+    /// `None` if the nodes' histories lack the failover. Its clock is that of
+    /// [`LeaderMonitor::collector`].
     pub timeline: Option<Timeline>,
 }
 
@@ -197,7 +198,8 @@ impl LeaderMonitor {
 
     fn record_leader(&mut self, leader: &str, term: u64) {
         match self.leader_term {
-            // A term has only one leader, so a second report about the same term is not a new change.
+            // A term has only one leader, so a second report about the same term is not a new
+            // change.
             Some(known) if term <= known => return,
             Some(old_term) if self.changes.len() < CHANGES_MAX => {
                 let leader = leader.to_owned();
@@ -215,8 +217,8 @@ impl LeaderMonitor {
     }
 }
 
-/// Makes the timelines of the leader changes after the first `timed`, and returns the number of all. Also
-/// renews the one before those, whose old leader may have returned since.
+/// Makes the timelines of the leader changes after the first `timed`, and returns the number of
+/// all. Also renews the one before those, whose old leader may have returned since.
 fn add_timelines(
     monitor: &Mutex<LeaderMonitor>,
     collector: &mut HistoryCollector,

@@ -13,7 +13,8 @@ use super::series::TimeBucket;
 use crate::client::Client;
 use crate::measurement::Measurement;
 
-/// An open loop has fallen behind if it takes longer than its schedule by this share, and by this time.
+/// An open loop has fallen behind if it takes longer than its schedule by this share, and by this
+/// time.
 const OVERRUN_SHARE_MAX: f64 = 0.1;
 const OVERRUN_S_MAX: f64 = 1.0;
 
@@ -78,7 +79,8 @@ pub struct BenchReport {
     pub nodes: Vec<String>,
     /// The URLs to which the load was sent.
     pub servers: Vec<String>,
-    /// Where other machines reach `servers`. The load reaches a node on its own machine at 127.0.0.1.
+    /// Where other machines reach `servers`. The load reaches a node on its own machine at
+    /// 127.0.0.1.
     #[serde(skip)]
     pub addresses: Vec<String>,
     /// True if Ctrl-C ended the run early.
@@ -115,7 +117,8 @@ pub struct LeaderChangeReport {
     pub leader: String,
     /// The term in which it leads.
     pub term: u64,
-    /// When the fault began that led to this leader, like `t_s`. `None` if the nodes do not know it.
+    /// When the fault began that led to this leader, like `t_s`. `None` if the nodes do not know
+    /// it.
     pub fault_t_s: Option<f64>,
     /// The timeline of the failover, if the nodes' histories have it.
     #[serde(flatten)]

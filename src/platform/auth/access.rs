@@ -26,7 +26,8 @@ use crate::observe::warnings::Warnings;
 /// The file in the data directory with the local admin token. Without a tokens file, every admin
 /// request needs this token.
 pub const LOCAL_TOKEN_FILE: &str = "admin.token";
-/// The environment variable that passes [`local_token`] on to the same node, or to those of a fleet.
+/// The environment variable that passes [`local_token`] on to the same node, or to those of a
+/// fleet.
 pub const INHERITED_TOKEN_VARIABLE: &str = "STEGCLUSTER_INHERITED_TOKEN";
 /// Length of a generated token: 256 random bits.
 const TOKEN_BYTES: usize = 32;
@@ -60,8 +61,8 @@ pub struct AccessControl {
 const WARNING_KEY: &str = "tokens";
 
 impl AccessControl {
-    /// Reads the operator's tokens from `file`, if given, and writes the local token into the locked
-    /// `data_dir`. Blocks on the disk.
+    /// Reads the operator's tokens from `file`, if given, and writes the local token into the
+    /// locked `data_dir`. Blocks on the disk.
     ///
     /// # Errors
     /// See [`AccessError`].

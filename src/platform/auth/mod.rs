@@ -68,8 +68,8 @@ fn read(file: &std::path::Path) -> Result<zeroize::Zeroizing<Vec<u8>>, Credentia
     Ok(bytes)
 }
 
-/// Unix permission bits that let the group write a file, or give other users any access. The group may read,
-/// because Kubernetes gives a secret to a pod through the pod's group.
+/// Unix permission bits that let the group write a file, or give other users any access. The group
+/// may read, because Kubernetes gives a secret to a pod through the pod's group.
 const UNSAFE_MODE_BITS: u32 = 0o027;
 
 /// Returns a warning if `file` has [`UNSAFE_MODE_BITS`].

@@ -33,8 +33,8 @@ impl RootCerts {
         Ok(Self { authorities: read_chain(file)?, pinned: Vec::new() })
     }
 
-    /// Trusts whoever has the key of one of these DER `certificates`, at any address and any time. The
-    /// certificate of the user's own node need not name 127.0.0.1.
+    /// Trusts whoever has the key of one of these DER `certificates`, at any address and any time.
+    /// The certificate of the user's own node need not name 127.0.0.1.
     pub fn pinned(certificates: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self { authorities: Vec::new(), pinned: certificates.into_iter().map(Into::into).collect() }
     }

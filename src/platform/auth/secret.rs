@@ -30,7 +30,8 @@ const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
 /// nodes then reject each other.
 const PROLOGUE: &[u8] = b"stegcluster peer 1";
-/// The label with which a secret becomes a key. Never change it: every backup is sealed with that key.
+/// The label with which a secret becomes a key. Never change it: every backup is sealed with that
+/// key.
 const KEY_LABEL: &[u8] = b"stegcluster peer 1";
 /// Begins a text that has the key itself, in base64. See [`ClusterSecret::to_text`].
 const KEY_PREFIX: &str = "stegcluster-key:";
@@ -137,8 +138,8 @@ impl ClusterSecret {
         Some(Self(Arc::new(key)))
     }
 
-    /// Returns a line that gives a new node this secret. That is the generated secret in `file`, or else
-    /// the key, because an operator's file may be binary, or a pipe. Blocks on the disk.
+    /// Returns a line that gives a new node this secret. That is the generated secret in `file`, or
+    /// else the key, because an operator's file may be binary, or a pipe. Blocks on the disk.
     pub fn to_text(&self, file: &Path) -> SecretText {
         if file.is_file()
             && let Ok(text) = SecretText::read(file)
@@ -207,7 +208,8 @@ impl SecretText {
         bytes.chunks(SECTOR_BYTES).find_map(parse)
     }
 
-    /// Writes the file again if it is missing, or if one of its two copies of the secret is corrupt.
+    /// Writes the file again if it is missing, or if one of its two copies of the secret is
+    /// corrupt.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -1,7 +1,7 @@
 //! Limits the connections of a port, or its streams. Begin with [`ConnLimiter::acquire`].
 //!
-//! One address gets half of them, and all other machines together get three quarters. So one attacker
-//! shuts out no other client or peer, and several do not shut out the node's own machine.
+//! One address gets half of them, and all other machines together get three quarters. So one
+//! attacker shuts out no other client or peer, and several do not shut out the node's own machine.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -52,7 +52,8 @@ impl ConnLimiter {
         Self { shared: Arc::new(LimiterState { total_max, counts: Mutex::default() }) }
     }
 
-    /// Acquires a permit for a connection or stream from the `remote` address, or else from the own machine.
+    /// Acquires a permit for a connection or stream from the `remote` address, or else from the own
+    /// machine.
     ///
     /// # Errors
     /// A limit is reached.

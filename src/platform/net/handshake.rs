@@ -1,5 +1,5 @@
-//! Transport security between a socket and HTTP: TLS for clients, and Noise for peers. Begin with `accept` and
-//! `connect`.
+//! Transport security between a socket and HTTP: TLS for clients, and Noise for peers. Begin with
+//! `accept` and `connect`.
 
 use std::io;
 

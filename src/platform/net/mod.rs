@@ -105,12 +105,13 @@ fn hint(error: &io::Error) -> String {
     }
 }
 
-/// Makes the kernel close `stream` if the other machine acknowledges nothing for `silence_max`. An idle
-/// connection is tested with TCP keepalives (RFC 9293, section 3.8.4). Only Linux also limits how long
-/// data may stay unacknowledged (RFC 5482).
+/// Makes the kernel close `stream` if the other machine acknowledges nothing for `silence_max`. An
+/// idle connection is tested with TCP keepalives (RFC 9293, section 3.8.4). Only Linux also limits
+/// how long data may stay unacknowledged (RFC 5482).
 #[cfg(not(feature = "simulation"))]
 fn limit_silence(stream: &TcpStream, silence_max: Duration) -> io::Result<()> {
-    // The first keepalive comes late, because a peer check soon uses each connection that is needed.
+    // The first keepalive comes late, because a peer check soon uses each connection that is
+    // needed.
     let idle = silence_max * 3 / 5;
     let interval = (silence_max - idle) / TCP_KEEPALIVES_MAX;
     let keepalive = socket2::TcpKeepalive::new()
@@ -129,8 +130,8 @@ fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> 
     Ok(())
 }
 
-/// Chooses whether closing `stream` resets its connection. A reset is one packet, but discards the data that
-/// the other end has not acknowledged. An orderly close takes four packets.
+/// Chooses whether closing `stream` resets its connection. A reset is one packet, but discards the
+/// data that the other end has not acknowledged. An orderly close takes four packets.
 #[cfg(not(feature = "simulation"))]
 fn reset_on_close(stream: &TcpStream, resets: bool) -> io::Result<()> {
     socket2::SockRef::from(stream).set_linger(resets.then_some(Duration::ZERO))

@@ -5,8 +5,8 @@
 //! message. The server responds with a status byte and the second message. Both sides then send
 //! frames: a 2-byte big-endian length, followed by ciphertext from [`NoiseCipher`].
 //!
-//! If the process crashes, the kernel resets each stream that was not shut down. On Wi-Fi, closing them all in
-//! order would delay the election.
+//! If the process crashes, the kernel resets each stream that was not shut down. On Wi-Fi, closing
+//! them all in order would delay the election.
 
 use std::io;
 use std::pin::Pin;

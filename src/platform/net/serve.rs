@@ -34,8 +34,8 @@ use crate::auth::{KeyKind, PeerAuth};
 /// Limits of one port.
 #[derive(Debug, Clone)]
 pub struct ServeLimits {
-    /// Maximum open connections; see [`ConnLimiter`]. A further one is closed, after an HTTP error if
-    /// the port is unencrypted.
+    /// Maximum open connections; see [`ConnLimiter`]. A further one is closed, after an HTTP error
+    /// if the port is unencrypted.
     pub connections_max: usize,
     /// Buffer size of each connection in each direction.
     pub buffer_bytes: usize,
@@ -68,7 +68,8 @@ impl ServeLimits {
 
 /// Pause after a failed accept (for example without free file descriptors), to avoid a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// How many connections over the limit may be receiving an error response at once. Further ones get none.
+/// How many connections over the limit may be receiving an error response at once. Further ones get
+/// none.
 const REJECTIONS_MAX: usize = 64;
 /// Timeout for sending the error response on an excess connection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -264,8 +265,8 @@ impl Port {
         }
     }
 
-    /// Responds to an excess connection with 503 or 429. An encrypted port only closes it, because a
-    /// response would need an expensive handshake.
+    /// Responds to an excess connection with 503 or 429. An encrypted port only closes it, because
+    /// a response would need an expensive handshake.
     async fn reject(&self, stream: TcpStream, client: SocketAddr, limit: ConnLimitError) {
         tracing::debug!(%client, ?limit, "connection limit reached");
         if !self.is_plain() {

@@ -141,8 +141,8 @@ fn query(server: SocketAddr, name: &str, kind: TYPE, timeout: Duration) -> io::R
     }
 }
 
-/// Returns the addresses of `name` in a response. The name server lists any aliases before them (RFC
-/// 1034, section 4.3.2).
+/// Returns the addresses of `name` in a response. The name server lists any aliases before them
+/// (RFC 1034, section 4.3.2).
 fn addresses(response: &Packet<'_>, name: &Name<'_>) -> io::Result<Vec<IpAddr>> {
     if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
         return Err(io::Error::other(format!("the name server reports {:?}", response.rcode())));

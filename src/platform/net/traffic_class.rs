@@ -10,13 +10,15 @@ use super::{TcpListener, TcpStream};
 pub enum TrafficClass {
     /// No mark, as for images, snapshots and downloads.
     BestEffort,
-    /// The DSCP CS5 (RFC 4594, section 4.2). Wi-Fi sends it before best effort (RFC 8325, section 4.2.2).
+    /// The DSCP CS5 (RFC 4594, section 4.2). Wi-Fi sends it before best effort (RFC 8325, section
+    /// 4.2.2).
     Signalling,
 }
 
 #[cfg(not(feature = "simulation"))]
 impl TrafficClass {
-    /// Opens a connection. Its SYN has the mark too, because a refused connection is how a crash shows.
+    /// Opens a connection. Its SYN has the mark too, because a refused connection is how a crash
+    /// shows.
     pub(super) async fn connect(self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = match address {
             SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
@@ -31,7 +33,8 @@ impl TrafficClass {
         self.mark(&listener.into());
     }
 
-    /// Marks an accepted connection, which may have entered the backlog before its listener was marked.
+    /// Marks an accepted connection, which may have entered the backlog before its listener was
+    /// marked.
     pub(super) fn mark_stream(self, stream: &TcpStream) {
         self.mark(&stream.into());
     }
@@ -40,7 +43,8 @@ impl TrafficClass {
         /// The DSCP takes the upper six bits of its byte.
         const CS5: u32 = 40 << 2;
         if self == Self::Signalling {
-            // A dual-stack socket needs both, and any other rejects one. A socket also works unmarked.
+            // A dual-stack socket needs both, and any other rejects one. A socket also works
+            // unmarked.
             let _ = socket.set_tos_v4(CS5);
             let _ = socket.set_tclass_v6(CS5);
         }

@@ -19,8 +19,8 @@ pub struct WriteGuard {
 }
 
 impl WriteGuard {
-    /// Returns a guard and a future. The future completes once the kernel has the whole response that
-    /// carries the guard, or once that response can no longer be sent.
+    /// Returns a guard and a future. The future completes once the kernel has the whole response
+    /// that carries the guard, or once that response can no longer be sent.
     pub fn new() -> (Self, impl Future<Output = ()>) {
         let token = CancellationToken::new();
         (Self { _cancel_on_drop: Arc::new(token.clone().drop_guard()) }, token.cancelled_owned())
@@ -30,9 +30,9 @@ impl WriteGuard {
 /// The guards of the responses in hyper's buffer, whose size bounds their number.
 pub(super) type Unflushed = Arc<Mutex<Vec<WriteGuard>>>;
 
-/// A stream that must send within a timeout all that a blocked write has offered. hyper offers an ordinary
-/// response at once, and a streamed one chunk by chunk. So an ordinary response has a deadline,
-/// and a stream must only make progress.
+/// A stream that must send within a timeout all that a blocked write has offered. hyper offers an
+/// ordinary response at once, and a streamed one chunk by chunk. So an ordinary response has a
+/// deadline, and a stream must only make progress.
 pub(super) struct WatchedStream<S> {
     inner: S,
     timeout: Duration,

@@ -16,7 +16,8 @@ const WARNING_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Warnings {
     by_subject: Arc<Mutex<BTreeMap<&'static str, String>>>,
-    /// The warnings of [`Warnings::update_if_lasting`] that are not due yet, and since when each holds.
+    /// The warnings of [`Warnings::update_if_lasting`] that are not due yet, and since when each
+    /// holds.
     pending: Arc<Mutex<BTreeMap<&'static str, (String, Instant)>>>,
 }
 
@@ -43,8 +44,8 @@ impl Warnings {
         }
     }
 
-    /// Like [`Self::update`], for a state that is normal for a while. A new warning appears only once every
-    /// call has given it for `WARNING_DELAY`.
+    /// Like [`Self::update`], for a state that is normal for a while. A new warning appears only
+    /// once every call has given it for `WARNING_DELAY`.
     pub fn update_if_lasting(&self, subject: &'static str, warning: Option<String>) {
         let mut pending = self.pending.lock();
         let earlier = pending.remove(subject);
@@ -60,8 +61,8 @@ impl Warnings {
         }
     }
 
-    /// Sets a warning about `nodes`, or removes it if there are none. `describe` gets their names as
-    /// a list, such as `n1, n3`.
+    /// Sets a warning about `nodes`, or removes it if there are none. `describe` gets their names
+    /// as a list, such as `n1, n3`.
     pub fn update_for_nodes(
         &self,
         subject: &'static str,

@@ -175,8 +175,8 @@ impl Net {
         self.links.entry((from, to)).or_insert(Link { quality, ..Link::default() })
     }
 
-    /// Returns the arrival time of a segment of `bytes` bytes that is sent now, or `None` if `to` is
-    /// unreachable.
+    /// Returns the arrival time of a segment of `bytes` bytes that is sent now, or `None` if `to`
+    /// is unreachable.
     fn arrival(&mut self, from: IpAddr, to: IpAddr, bytes: usize) -> Option<Instant> {
         if self.kernel(to).off {
             return None;
@@ -366,8 +366,8 @@ impl TcpStream {
     }
 }
 
-/// Waits until a host has the address `ip`, and the link to it is up in both directions. Returns that
-/// host.
+/// Waits until a host has the address `ip`, and the link to it is up in both directions. Returns
+/// that host.
 async fn wait_reachable(from: IpAddr, ip: IpAddr) -> IpAddr {
     let mut waited = false;
     let to = poll_fn(|context| {

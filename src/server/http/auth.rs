@@ -39,8 +39,8 @@ impl Exposure {
 const NAMELESS_ROUTES: [&str; 8] =
     ["capacity", "commit", "compare", "dataset", "embed", "extract", "status", "test-runs"];
 
-/// Returns the first two segments of `path`, without the version of the API. Skips empty ones, so that
-/// extra slashes cannot bypass a check.
+/// Returns the first two segments of `path`, without the version of the API. Skips empty ones, so
+/// that extra slashes cannot bypass a check.
 fn segments(path: &str) -> (Option<&str>, Option<&str>) {
     let mut parts = path.split('/').filter(|part| !part.is_empty());
     match (parts.next(), parts.next()) {
@@ -120,7 +120,8 @@ fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
         || proxy_headers.iter().any(|name| head.headers.contains_key(*name))
 }
 
-/// Returns true if the request comes straight from this machine, and not from another machine's page.
+/// Returns true if the request comes straight from this machine, and not from another machine's
+/// page.
 fn is_local(conn: &ClientService, head: &Parts) -> bool {
     let service = &conn.context.service;
     let ip = conn.client.ip().to_canonical();

@@ -1,7 +1,7 @@
 //! Reads the body of a request into one buffer, within its limits. Begin with [`Upload`].
 //!
-//! The body of a rejected request is drained before the response is sent. Most clients finish sending
-//! before they read, and would otherwise see a connection reset instead of the error.
+//! The body of a rejected request is drained before the response is sent. Most clients finish
+//! sending before they read, and would otherwise see a connection reset instead of the error.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ const BOUNDARY_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Remainder {
     Drain,
-    /// It will not arrive: the client has stalled, or waits for `100 Continue` (RFC 9110, section 10.1.1).
+    /// It will not arrive: the client has stalled, or waits for `100 Continue` (RFC 9110, section
+    /// 10.1.1).
     Close,
 }
 
@@ -65,8 +66,8 @@ impl Upload {
             .filter(|boundary| boundary.len() <= BOUNDARY_BYTES_MAX)
     }
 
-    /// Waits until the node has memory for the body, and then reads it. The memory stays reserved until
-    /// the request and its jobs have ended.
+    /// Waits until the node has memory for the body, and then reads it. The memory stays reserved
+    /// until the request and its jobs have ended.
     ///
     /// # Errors
     /// Like [`Self::read_small`]. Or the node is busy, or has too little memory.

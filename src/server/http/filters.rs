@@ -44,8 +44,8 @@ pub struct WriteOptions {
     /// `local` means the same as `none`. All other writes always need a quorum.
     #[param(rename = "X-Durability", required = false, default = "none")]
     pub min_durability: Durability,
-    /// Makes the record a test record of this run, which listings and backups leave out. The cluster
-    /// deletes a run 40 seconds after its last record. `/api/v1/mark` rejects this header.
+    /// Makes the record a test record of this run, which listings and backups leave out. The
+    /// cluster deletes a run 40 seconds after its last record. `/api/v1/mark` rejects this header.
     #[param(rename = "X-Test-Run", nullable = false)]
     pub test_run: Option<RecordId>,
     /// The name of the request's token.

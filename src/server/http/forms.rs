@@ -37,10 +37,12 @@ pub struct Binary(String);
 pub struct EmbedForm {
     /// The secret. The file's name is embedded with it.
     file: Binary,
-    /// An image in any format that `mark` reads. If absent, the default cover is used, and enlarged as needed.
+    /// An image in any format that `mark` reads. If absent, the default cover is used, and enlarged
+    /// as needed.
     cover: Option<Binary>,
-    /// Encrypts the secret. Without a passphrase, the secret is not encrypted. Byte order marks, line
-    /// endings and the Unicode normal form do not matter. May be a key file of up to 4,096 bytes.
+    /// Encrypts the secret. Without a passphrase, the secret is not encrypted. Byte order marks,
+    /// line endings and the Unicode normal form do not matter. May be a key file of up to 4,096
+    /// bytes.
     #[schema(max_length = 4096)]
     passphrase: Option<String>,
     #[schema(schema_with = method_schema)]
@@ -54,12 +56,13 @@ pub struct EmbedForm {
     /// the default cover if the secret needs them.
     #[schema(minimum = 1, maximum = 4)]
     bits: Option<u8>,
-    /// Default: `all` if cover and result are JPEGs, so that the file looks untouched; `no-location` for a
-    /// robust secret in a JPEG; otherwise `none`. A retry must send the same value.
+    /// Default: `all` if cover and result are JPEGs, so that the file looks untouched;
+    /// `no-location` for a robust secret in a JPEG; otherwise `none`. A retry must send the same
+    /// value.
     #[schema(nullable = false)]
     metadata: Option<Metadata>,
-    /// Makes a secret of up to 4,096 bytes survive scaling and recompression, as by a messenger, but
-    /// not cropping. Steganalysis can detect it. Needs a passphrase, and gives a JPEG.
+    /// Makes a secret of up to 4,096 bytes survive scaling and recompression, as by a messenger,
+    /// but not cropping. Steganalysis can detect it. Needs a passphrase, and gives a JPEG.
     #[schema(default = false)]
     robust: Option<bool>,
 }
@@ -97,8 +100,8 @@ pub struct MarkForm {
 pub struct TraceForm {
     /// The image.
     file: Binary,
-    /// The file from which the copies were made, even with new keywords. It makes the search much more sensitive.
-    /// Repeat the field for several candidates. An unknown one gets a warning.
+    /// The file from which the copies were made, even with new keywords. It makes the search much
+    /// more sensitive. Repeat the field for several candidates. An unknown one gets a warning.
     #[schema(max_items = 16)]
     original: Option<Vec<Binary>>,
 }

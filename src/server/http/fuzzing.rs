@@ -1,4 +1,5 @@
-//! The check of the `form` fuzz target. It is in this crate, because the reader of forms is private.
+//! The check of the `form` fuzz target. It is in this crate, because the reader of forms is
+//! private.
 
 use super::multipart::Fields;
 

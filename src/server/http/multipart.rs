@@ -45,8 +45,8 @@ struct Field {
 }
 
 impl Field {
-    /// Parses what stands between two delimiters. multer gets only the header, because it would copy the
-    /// content, and does not limit a header's size.
+    /// Parses what stands between two delimiters. multer gets only the header, because it would
+    /// copy the content, and does not limit a header's size.
     async fn parse(mut part: Bytes) -> Result<Self, HttpError> {
         let start = &part[..part.len().min(PART_HEAD_BYTES_MAX)];
         let Some(end) = memmem::find(start, END_OF_HEADER) else {
@@ -73,8 +73,8 @@ fn truncated() -> HttpError {
 pub struct Fields(Vec<Field>);
 
 impl Fields {
-    /// Parses a form whose parts are separated by `boundary`. The fields are slices of `body`. `known` lists
-    /// the allowed fields, which also limits their number.
+    /// Parses a form whose parts are separated by `boundary`. The fields are slices of `body`.
+    /// `known` lists the allowed fields, which also limits their number.
     ///
     /// # Errors
     /// A field is unknown, given too often, or too long. Or the body is not a form.

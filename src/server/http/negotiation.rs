@@ -46,8 +46,8 @@ enum Specificity {
     Exact,
 }
 
-/// Chooses between JSON and raw bytes. `formats` lists the image formats that the route can produce,
-/// with their media types. If the client prefers some of them equally, the first one wins.
+/// Chooses between JSON and raw bytes. `formats` lists the image formats that the route can
+/// produce, with their media types. If the client prefers some of them equally, the first one wins.
 ///
 /// The result is JSON unless the client prefers raw bytes. So it is also JSON if the client accepts
 /// neither, as on the routes that have only JSON.

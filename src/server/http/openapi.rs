@@ -282,8 +282,8 @@ fn replace_tuples(value: &mut Value) {
     entries(value).for_each(|(_, child)| replace_tuples(child));
 }
 
-/// Describes an [`Event`] as one of several complete objects. utoipa writes it as `allOf` the common
-/// fields and the `oneOf` of `EventKind`, and the Python generator drops such a schema.
+/// Describes an [`Event`] as one of several complete objects. utoipa writes it as `allOf` the
+/// common fields and the `oneOf` of `EventKind`, and the Python generator drops such a schema.
 fn merge_event_kinds(schemas: &mut Value) {
     let kinds = schemas.as_object_mut().and_then(|schemas| schemas.remove("EventKind"));
     let mut variants = kinds.expect("an event has a kind")["oneOf"].take();

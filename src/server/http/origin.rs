@@ -1,7 +1,8 @@
 //! CORS (WHATWG Fetch) and the dashboard's Content Security Policy.
 //!
 //! The dashboard's cluster view follows all nodes, so the pages of all members may call this node.
-//! But anybody can take a member's address, so such a page is only a visitor: see [`is_remote_page`].
+//! But anybody can take a member's address, so such a page is only a visitor: see
+//! [`is_remote_page`].
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
@@ -25,7 +26,8 @@ const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-a
      x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
      x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
 
-/// This machine's names, in lower case: the whole one, its first label, and that label with `.local`.
+/// This machine's names, in lower case: the whole one, its first label, and that label with
+/// `.local`.
 static HOST_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let Ok(name) = sysinfo::System::host_name() else { return Vec::new() };
     let name = name.to_ascii_lowercase();
@@ -132,8 +134,8 @@ impl HostPort {
 }
 
 /// Returns the `Host` name if it could be used for DNS rebinding. Only IP addresses and our own
-/// names are safe: `localhost`, and the names of this machine and of the members' hosts. A device in the
-/// local network can own any other name, also one without a dot.
+/// names are safe: `localhost`, and the names of this machine and of the members' hosts. A device
+/// in the local network can own any other name, also one without a dot.
 pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
     let name = host_name(headers);
     let known =

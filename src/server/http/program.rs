@@ -8,8 +8,8 @@ use crate::service::Service;
 
 /// Returns this node's binary, for an invited machine.
 ///
-/// Responds with 404 unless an invitation is open, and with 400 if the binary is not static. Before you
-/// run the file, compare its hash with that of a binary that you trust.
+/// Responds with 404 unless an invitation is open, and with 400 if the binary is not static. Before
+/// you run the file, compare its hash with that of a binary that you trust.
 #[utoipa::path(
     get, path = "/cluster/program", tag = "Cluster",
     responses(

@@ -45,9 +45,9 @@ pub struct PageQuery {
     /// Only the records since a date (`2026-03-01`, in UTC), since an RFC 3339 time, or within a
     /// duration (`7d`, `12h`).
     since: Option<String>,
-    /// Searches for a part of the title or the recipient, a prefix of the id or a digest, the last 12
-    /// characters of the id, or the exact node or method. This uses no index. One request scans at
-    /// most 20,000 records, so follow `next` even if the page is empty.
+    /// Searches for a part of the title or the recipient, a prefix of the id or a digest, the last
+    /// 12 characters of the id, or the exact node or method. This uses no index. One request scans
+    /// at most 20,000 records, so follow `next` even if the page is empty.
     #[param(max_length = 256)]
     q: Option<String>,
 }

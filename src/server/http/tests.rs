@@ -1052,8 +1052,8 @@ async fn oversized_body_is_rejected_and_drained() {
     assert_eq!(response.header(CONNECTION), "", "the connection stays open");
 }
 
-/// Sends `body` in chunks, without a length. Returns the response, the number of chunks that were read,
-/// and the number of all chunks.
+/// Sends `body` in chunks, without a length. Returns the response, the number of chunks that were
+/// read, and the number of all chunks.
 async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize, usize) {
     let chunks: Vec<Bytes> = body.chunks(4096).map(Bytes::copy_from_slice).collect();
     let count = chunks.len();

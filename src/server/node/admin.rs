@@ -247,8 +247,8 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
     Ok(AdminOutcome { transfer: Some(transferred), ..message.into() })
 }
 
-/// Repeats `transfer` while it cannot start, for up to [`SUCCESSOR_TIMEOUT`]. One slow fsync makes a
-/// voter ineligible for a moment.
+/// Repeats `transfer` while it cannot start, for up to [`SUCCESSOR_TIMEOUT`]. One slow fsync makes
+/// a voter ineligible for a moment.
 async fn retry_while_ineligible<T, F>(mut transfer: impl FnMut() -> F) -> Result<T, TransferError>
 where
     F: Future<Output = Result<T, TransferError>>,
@@ -413,7 +413,8 @@ impl AdminExecutor {
         self.replica.rt.spawn_until_stop("process fault", async move {
             // After the timeout, the fault begins all the same.
             let _ = tokio::time::timeout(RESPONSE_WRITE_TIMEOUT, written).await;
-            // The timeline counts from this notice, so nothing slow may come between it and the fault.
+            // The timeline counts from this notice, so nothing slow may come between it and the
+            // fault.
             histories::announce_fault(&executor.replica, action).await;
             if let Err(cause) = executor.begin(fault).await {
                 tracing::error!(%cause, "the injected fault could not begin");
@@ -514,8 +515,9 @@ fn check_duration(what: &str, ms: u64) -> Result<(), AdminError> {
     Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
 }
 
-/// Starts a second process, and blocks until it is ready. When it gets a byte, it stops this process for
-/// `ms`. A frozen process cannot resume itself, and with one sender the two signals cannot change places.
+/// Starts a second process, and blocks until it is ready. When it gets a byte, it stops this
+/// process for `ms`. A frozen process cannot resume itself, and with one sender the two signals
+/// cannot change places.
 fn start_freezer(ms: u64) -> io::Result<Child> {
     let mut command = executable::command();
     command.args(["_freeze", &std::process::id().to_string(), &ms.to_string()]);

@@ -50,8 +50,8 @@ pub fn record_fault(replica: &Replica, node: NodeName, action: FaultAction, term
     replica.emit(EventKind::Fault { node, action: action.to_string() });
 }
 
-/// Tells the peers that this process is about to stop, and waits until one of them knows. Without that,
-/// the timeline begins when the others notice the fault.
+/// Tells the peers that this process is about to stop, and waits until one of them knows. Without
+/// that, the timeline begins when the others notice the fault.
 pub async fn announce_fault(replica: &Replica, action: FaultAction) {
     let view = Arc::clone(&replica.views.borrow());
     let mut calls = FuturesUnordered::new();

@@ -82,8 +82,8 @@ impl MachineWatch {
     }
 }
 
-/// Returns this machine's clock minus the median of all nodes' clocks, in milliseconds. Of two medians, the
-/// more distant one counts: if two nodes disagree, either may be wrong.
+/// Returns this machine's clock minus the median of all nodes' clocks, in milliseconds. Of two
+/// medians, the more distant one counts: if two nodes disagree, either may be wrong.
 fn clock_error_ms(peers: &PeerMap) -> i64 {
     let is_recent = |at: clock::Instant| at.elapsed() < CLOCK_AGE_MAX;
     let recent = peers.values().filter(|peer| peer.received_at.is_some_and(is_recent));

@@ -561,7 +561,8 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
     }
 }
 
-/// Checks the only copy of a ledger before RocksDB opens it for writing, which rearranges its files.
+/// Checks the only copy of a ledger before RocksDB opens it for writing, which rearranges its
+/// files.
 fn check_tables(datadir: &DataDir) -> Result<(), NodeError> {
     let dir = datadir.store();
     // `open_store` creates a missing store, or explains why it cannot be opened.

@@ -22,8 +22,8 @@ const PROTECTION_FILES: [&str; 3] =
 /// write-ahead log twice.
 const CHECKED_FILE: &str = "CHECKED";
 
-/// Checks the data directory `dir`, and changes nothing in it. Call this before locking it. Blocks on
-/// the disk.
+/// Checks the data directory `dir`, and changes nothing in it. Call this before locking it. Blocks
+/// on the disk.
 ///
 /// # Errors
 /// [`DataDirError::OldVersion`]. Unreadable files are left to the code that opens the directory.
@@ -39,8 +39,8 @@ pub fn refuse(dir: &Path) -> Result<(), DataDirError> {
     if is_old { Err(DataDirError::OldVersion { path: dir.to_owned() }) } else { Ok(()) }
 }
 
-/// Returns true if the store of `datadir` certainly has no old entries. [`refuse`] also lets a store
-/// pass that it cannot read. Call this before opening the store. Blocks on the disk.
+/// Returns true if the store of `datadir` certainly has no old entries. [`refuse`] also lets a
+/// store pass that it cannot read. Call this before opening the store. Blocks on the disk.
 pub fn is_current(datadir: &DataDir) -> bool {
     matches!(has_old_entries(&datadir.store()), Ok(false))
 }
@@ -59,7 +59,8 @@ fn has_old_entries(store: &Path) -> Result<bool, StoreError> {
     Ok(has_solo_records(&store)? || has_old_membership(&store)?)
 }
 
-/// Returns true if the journal has a record. Version 0.4.0 leaves test records and a key behind there.
+/// Returns true if the journal has a record. Version 0.4.0 leaves test records and a key behind
+/// there.
 fn has_solo_records(store: &dyn Reader) -> Result<bool, StoreError> {
     let mut is_found = false;
     try_scan(store, Column::Journal, b"r", b"s", &mut |_, json| {

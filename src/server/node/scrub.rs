@@ -3,8 +3,8 @@
 //!
 //! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
 //! files. So each node that applies an erasure purges its log and compacts its store. A node that
-//! was down, or that crashed meanwhile, does this when it is back. A node with too little free space
-//! waits until it has enough.
+//! was down, or that crashed meanwhile, does this when it is back. A node with too little free
+//! space waits until it has enough.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -135,8 +135,8 @@ impl NodeCredentials {
         }
     }
 
-    /// Reloads the secret. Erases the copy of a generated secret that is not in use, because a stolen
-    /// disk has it too.
+    /// Reloads the secret. Erases the copy of a generated secret that is not in use, because a
+    /// stolen disk has it too.
     async fn reload_secret(&self, replica: &Replica) -> Result<(), NodeError> {
         let this = self.clone();
         let file = replica.config.secret_file();

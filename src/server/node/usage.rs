@@ -9,8 +9,8 @@ use stegcluster_config::datadir;
 use stegcluster_platform::rt;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-/// Polls the free space, for the node's health and the gauge `disk_free_bytes`, until the node stops.
-/// Uses a thread, because `statvfs` may hang on a stuck disk.
+/// Polls the free space, for the node's health and the gauge `disk_free_bytes`, until the node
+/// stops. Uses a thread, because `statvfs` may hang on a stuck disk.
 ///
 /// # Errors
 /// The thread cannot be started.

@@ -47,15 +47,15 @@ use self::durable_seq::{DurableSeq, SeqFile};
 use self::file_watch::{FileWatch, is_absent_or_truncated};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
-/// are mostly read soon after they were written. It also holds the indexes and filters of the tables,
-/// which would otherwise grow with the store.
+/// are mostly read soon after they were written. It also holds the indexes and filters of the
+/// tables, which would otherwise grow with the store.
 const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
-/// The cache has 2 to the power of this many shards. Each must hold the filter of a table from version
-/// 0.3.0, which is one block.
+/// The cache has 2 to the power of this many shards. Each must hold the filter of a table from
+/// version 0.3.0, which is one block.
 const BLOCK_CACHE_SHARD_BITS: i32 = 1;
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
-/// The size of a table, and of the first sorted level. Each merge of the write buffers rewrites that whole
-/// level, and needs as much free space.
+/// The size of a table, and of the first sorted level. Each merge of the write buffers rewrites
+/// that whole level, and needs as much free space.
 const TABLE_BYTES: u64 = 4 * WRITE_BUFFER_BYTES as u64;
 /// A compaction works through its tables in ranges of about this size, and deletes each range's old
 /// tables before it begins the next.
@@ -65,8 +65,8 @@ const READ_ATTEMPTS: u32 = 3;
 /// Limit for the total size of the write-ahead log files, so that opening is quick.
 const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The texts of `ENOSPC` and `EDQUOT`. The Rust binding does not pass on RocksDB's status code for a
-/// full disk.
+/// The texts of `ENOSPC` and `EDQUOT`. The Rust binding does not pass on RocksDB's status code for
+/// a full disk.
 const DISK_FULL_MESSAGES: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
 
 /// Classifies an error of RocksDB.
@@ -93,8 +93,8 @@ fn missing_seq_file(path: &Path) -> StoreError {
     StoreError::corrupt("the sequence file", format!("{} is missing", path.display()))
 }
 
-/// Returns true if a version before 0.4.0 was the last to write to the store in `dir`. RocksDB saves its
-/// options at each start, and those versions did not partition their filters.
+/// Returns true if a version before 0.4.0 was the last to write to the store in `dir`. RocksDB
+/// saves its options at each start, and those versions did not partition their filters.
 pub(crate) fn has_old_options(dir: &Path) -> bool {
     let files = dir.read_dir().into_iter().flatten().flatten().filter_map(|entry| {
         let number: u64 = entry.file_name().to_str()?.strip_prefix("OPTIONS-")?.parse().ok()?;
@@ -110,7 +110,8 @@ pub(crate) fn has_old_options(dir: &Path) -> bool {
 pub struct RequiredFiles {
     /// Require the database, instead of creating it if it is missing.
     pub store: bool,
-    /// Require the file with the last durable sequence number. `node::recovery::recover` sets this to false.
+    /// Require the file with the last durable sequence number. `node::recovery::recover` sets this
+    /// to false.
     pub seq_file: bool,
 }
 
@@ -149,8 +150,8 @@ impl RocksStore {
         Self::open_checked(dir, durable.as_ref(), create)
     }
 
-    /// Opens an existing store, even if its last synced writes are lost. From then on, nothing shows
-    /// that loss.
+    /// Opens an existing store, even if its last synced writes are lost. From then on, nothing
+    /// shows that loss.
     ///
     /// # Errors
     /// Same as [`Self::open`], except for [`StoreError::Lost`].
@@ -244,7 +245,8 @@ impl RocksStore {
             blocks.set_block_cache(&cache);
             blocks.set_bloom_filter(10.0, false);
             blocks.set_cache_index_and_filter_blocks(true);
-            // A read then loads only the small parts that it needs. `has_old_options` relies on this.
+            // A read then loads only the small parts that it needs. `has_old_options` relies on
+            // this.
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);
             options.set_block_based_table_factory(&blocks);
@@ -398,7 +400,8 @@ impl Store for RocksStore {
             return Ok(false);
         }
         let mut old_files = self.files("log")?;
-        // A flush replaces the log only if a column has a change, and the log may hold only empty batches.
+        // A flush replaces the log only if a column has a change, and the log may hold only empty
+        // batches.
         let mut change = Batch::default();
         change.delete(Column::Meta, b"store/unused");
         self.write(change, WriteDurability::Buffered)?;
@@ -407,7 +410,8 @@ impl Store for RocksStore {
         }
         old_files.extend(self.files("sst")?);
         let mut options = CompactOptions::default();
-        // `ForceOptimized` can end at a range whose tables are all new, and leave the later ranges out.
+        // `ForceOptimized` can end at a range whose tables are all new, and leave the later ranges
+        // out.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         for column in Column::ALL {
             self.db.compact_range_cf_opt(

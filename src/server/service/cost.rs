@@ -1,8 +1,8 @@
 //! Estimates the peak memory of each kind of job, in bytes, from the headers of its images.
 //!
-//! A job holds its decoded image, and some more bytes for each pixel. Those figures add up the buffers
-//! of its codec for the worst content, which is noise, and cover the response too. Raise one when its
-//! codec gets another buffer.
+//! A job holds its decoded image, and some more bytes for each pixel. Those figures add up the
+//! buffers of its codec for the worst content, which is noise, and cover the response too. Raise
+//! one when its codec gets another buffer.
 
 use stegcluster_api::recipients::LIST_BYTES_MAX;
 use stegcluster_imaging::decode::{self, ImageInfo};
@@ -28,8 +28,8 @@ const WATERMARK_BYTES_PER_COLUMN: u64 = 4700;
 /// One image in a report: its JPEG, and that in base64 in a growing page.
 const PREVIEW_BYTES: u64 = 8 * MIB;
 
-/// Returns the memory of a job that holds `image` and `bytes_per_pixel` more. That figure is for 8-bit
-/// RGB, and grows with alpha and depth.
+/// Returns the memory of a job that holds `image` and `bytes_per_pixel` more. That figure is for
+/// 8-bit RGB, and grows with alpha and depth.
 fn with_image(image: &ImageInfo, bytes_per_pixel: u64) -> u64 {
     const JPEG_MCU_SIDE: u32 = 16;
     // Rewriting a JPEG also takes copies of its file.
@@ -40,7 +40,8 @@ fn with_image(image: &ImageInfo, bytes_per_pixel: u64) -> u64 {
     working.max(image.decoding_bytes) + image.metadata_bytes
 }
 
-/// Returns true if a job can work on the DCT coefficients of `image`, which takes less than its pixels.
+/// Returns true if a job can work on the DCT coefficients of `image`, which takes less than its
+/// pixels.
 fn has_coefficients(image: &ImageInfo) -> bool {
     image.coefficient_bytes.is_some()
 }

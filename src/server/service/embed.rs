@@ -35,8 +35,8 @@ pub struct EmbedRequest {
     /// `None` selects the default cover, enlarged as needed.
     pub cover: Option<Bytes>,
     pub passphrase: Option<Passphrase>,
-    /// Defaults to `jpeg` for JPEG output; otherwise to `adaptive` with a passphrase, and `lsb` without.
-    /// A very large secret in the default cover always uses `lsb`.
+    /// Defaults to `jpeg` for JPEG output; otherwise to `adaptive` with a passphrase, and `lsb`
+    /// without. A very large secret in the default cover always uses `lsb`.
     pub method: Option<Method>,
     pub format: OutputFormat,
     /// LSBs to use per sample. Defaults to 1, or more for a large secret in the default cover.
@@ -94,8 +94,8 @@ impl Service {
     /// is submitted; after that, the commit continues in the background.
     ///
     /// # Errors
-    /// A codec or scheduler error means that nothing was committed. After a ledger error the outcome is
-    /// unknown, and a retry with the same id is safe.
+    /// A codec or scheduler error means that nothing was committed. After a ledger error the
+    /// outcome is unknown, and a retry with the same id is safe.
     pub async fn embed(&self, request: EmbedRequest) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let secret_bytes = request.secret.len() as u64;
@@ -141,8 +141,9 @@ impl Service {
         Ok(EmbedResult { id, receipt, outcome, memory })
     }
 
-    /// Returns what this node knows against the cover of the embed `id`: it is public, a stego image, or
-    /// the cover of another record. A client that may not read records learns only the first.
+    /// Returns what this node knows against the cover of the embed `id`: it is public, a stego
+    /// image, or the cover of another record. A client that may not read records learns only the
+    /// first.
     ///
     /// The embed is done already, so this needs no quorum and never fails.
     async fn cover_risk(&self, input: &EmbedInput, id: &RecordId) -> Option<Risk> {

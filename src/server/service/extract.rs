@@ -9,8 +9,8 @@ use stegcluster_stego::{ChangeMap, ExtractWarning, Passphrase, Secret, StegoErro
 use super::{Result, Service, cost};
 use crate::scheduler::Reservation;
 
-/// The memory for a compressed secret, whose size no header reveals. If it needs more, the job is repeated
-/// with [`INFLATED_GROWTH`] times as much.
+/// The memory for a compressed secret, whose size no header reveals. If it needs more, the job is
+/// repeated with [`INFLATED_GROWTH`] times as much.
 const INFLATED_BYTES_FIRST: u64 = 1 << 20;
 const INFLATED_GROWTH: u64 = 4;
 

@@ -12,8 +12,8 @@ use super::admin::AdminError;
 pub type HistoryRequest = oneshot::Sender<Arc<[AlignedHistory]>>;
 
 impl Service {
-    /// Returns the term of the last election that a failover led to, and its timeline. Returns `None` if the
-    /// running nodes remember none.
+    /// Returns the term of the last election that a failover led to, and its timeline. Returns
+    /// `None` if the running nodes remember none.
     ///
     /// # Errors
     /// Too many clients are waiting, or the node is stopping.

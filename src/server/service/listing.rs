@@ -14,8 +14,8 @@ use super::{Result, Service, ServiceError};
 #[derive(Debug, Clone, Default)]
 pub struct ListRequest {
     pub filter: RecordFilter,
-    /// Matches a part of the title or the recipient, a prefix of the id or a digest, or the exact node
-    /// or method. An exact id or image digest returns only that record.
+    /// Matches a part of the title or the recipient, a prefix of the id or a digest, or the exact
+    /// node or method. An exact id or image digest returns only that record.
     pub text: Option<String>,
     /// The `next` of the previous page.
     pub after: Option<RecordId>,

@@ -104,8 +104,8 @@ impl Service {
     /// stored.
     ///
     /// # Errors
-    /// A codec or scheduler error means that no record was committed. After a ledger error the outcome
-    /// is unknown, and a retry with the same id is safe.
+    /// A codec or scheduler error means that no record was committed. After a ledger error the
+    /// outcome is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());

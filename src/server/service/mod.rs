@@ -1,8 +1,8 @@
 //! The client operations: embed, extract, mark, trace and ledger access. Each is a method of
 //! [`Service`].
 //!
-//! This layer is independent of HTTP and Raft. Image processing waits in the [`Scheduler`], records go
-//! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
+//! This layer is independent of HTTP and Raft. Image processing waits in the [`Scheduler`], records
+//! go through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
 mod backup;
@@ -133,8 +133,8 @@ pub struct Service {
     /// See [`Service::for_request`].
     requester: Requester,
     clearance: Clearance,
-    /// The memory of the request's body. Work on another thread holds it too, because that work keeps the
-    /// body after the client has left.
+    /// The memory of the request's body. Work on another thread holds it too, because that work
+    /// keeps the body after the client has left.
     body: Arc<Mutex<Option<Reservation>>>,
 }
 

@@ -57,8 +57,8 @@ impl Service {
             return Ok(seed);
         }
         match self.seed_from_cluster(embed).await {
-            // A node in solo mode makes no record, so this seed need not be repeatable. If the quorum
-            // returns during this very embed, a retry with its id is rejected as a conflict.
+            // A node in solo mode makes no record, so this seed need not be repeatable. If the
+            // quorum returns during this very embed, a retry with its id is rejected as a conflict.
             Err(ServiceError::Submit(SubmitError::Solo)) => {
                 Ok(Seed::derive(WatermarkKey::generate().as_bytes(), embed))
             }

@@ -19,7 +19,8 @@ impl Service {
         found.await?.ok_or(ServiceError::RecordNotFound { id })
     }
 
-    /// Returns up to [`RECORDS_PAGE_MAX`] records of a test run after the id `after`, ordered by id.
+    /// Returns up to [`RECORDS_PAGE_MAX`] records of a test run after the id `after`, ordered by
+    /// id.
     ///
     /// # Errors
     /// The read barrier or the store failed.

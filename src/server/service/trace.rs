@@ -66,7 +66,8 @@ impl KnownOriginal {
         Original::from_file(self.upload.file.open()?, self.marked_as)
     }
 
-    /// Includes the upload's own digest, so that no file can take the place of another in the cache.
+    /// Includes the upload's own digest, so that no file can take the place of another in the
+    /// cache.
     fn cache_key(&self) -> Digest {
         if self.upload.sha256 == self.marked_as {
             self.marked_as
@@ -97,7 +98,8 @@ impl Service {
     /// Looks up the exact file, and searches the image for watermarks.
     ///
     /// # Errors
-    /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
+    /// The read barrier or the store failed, or an image cannot be decoded, or no original is
+    /// known.
     pub async fn trace(&self, request: TraceRequest) -> Result<TraceResponse> {
         Ok(self.trace_files(request).await?.response)
     }
@@ -297,8 +299,8 @@ fn response(sha256: Digest) -> TraceResponse {
     TraceResponse { sha256, ..TraceResponse::default() }
 }
 
-/// If a record is missing from `traced`, says that other nodes may have it. They may also have a newer
-/// watermark key, so that no watermark is found.
+/// If a record is missing from `traced`, says that other nodes may have it. They may also have a
+/// newer watermark key, so that no watermark is found.
 fn mention_unread_nodes(traced: &mut TraceResponse) {
     let hint = "this node has no quorum, so it may lack the copy's record; trace it again when the \
                 cluster is healthy";

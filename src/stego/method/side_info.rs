@@ -16,7 +16,8 @@ const COST_GAIN: u32 = 16;
 /// step is `None` if it is 1, or unknown.
 pub(crate) type EarlierSteps = [Option<u16>; 64];
 
-/// What the compression of a JPEG has discarded. Each method takes the JPEG's coefficients as `luma`.
+/// What the compression of a JPEG has discarded. Each method takes the JPEG's coefficients as
+/// `luma`.
 pub(crate) struct SideInfo {
     /// The luma coefficients before quantisation, as in `CompressedImage`.
     pub unquantised: Vec<i16>,
@@ -59,8 +60,8 @@ impl SideInfo {
     }
 }
 
-/// Returns twice the distance from a coefficient to its nearest rounding boundary, from 1 to `step`.
-/// `error` and `step` are scaled by [`UNQUANTISED_SCALE`], and `value` is quantised.
+/// Returns twice the distance from a coefficient to its nearest rounding boundary, from 1 to
+/// `step`. `error` and `step` are scaled by [`UNQUANTISED_SCALE`], and `value` is quantised.
 ///
 /// An error of exactly half a step is common, most famously in the modes (0,4) and (4,0). libjpeg
 /// rounds it away from zero, so the true boundary lies half a unit closer to zero. Measured from

@@ -52,8 +52,8 @@ impl PackFlags {
 /// An extracted secret. `Debug` shows neither the bytes nor the name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
-    /// The embedded file name. The sender chose it, so it has no directory, no invisible characters,
-    /// and no leading dot or dash.
+    /// The embedded file name. The sender chose it, so it has no directory, no invisible
+    /// characters, and no leading dot or dash.
     pub name: Option<String>,
     /// The secret, decrypted and decompressed.
     pub bytes: Vec<u8>,
@@ -74,8 +74,8 @@ const NAME_BYTES_MAX: usize = 255;
 /// one. Returns `None` if no valid name remains.
 ///
 /// It strips directories, and what could disguise the extension: invisible characters and runs of
-/// spaces. It also strips leading dots and dashes, so that no image can write to `.profile`, or to a
-/// name that a command would take for a flag.
+/// spaces. It also strips leading dots and dashes, so that no image can write to `.profile`, or to
+/// a name that a command would take for a flag.
 fn sanitise_name(name: &str) -> Option<String> {
     let last = name.rsplit(['/', '\\']).next().unwrap_or_default();
     let visible = last.replace(is_invisible, "");

@@ -22,8 +22,8 @@ use crate::limits;
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
-/// With 32 MiB, this is more work than the second recommendation of RFC 9106 (64 MiB, three passes),
-/// which the smallest node could not afford.
+/// With 32 MiB, this is more work than the second recommendation of RFC 9106 (64 MiB, three
+/// passes), which the smallest node could not afford.
 const ROBUST_PASSES: u32 = 8;
 const ROBUST_SALT: &[u8] = b"stegcluster/robust/1";
 
@@ -58,8 +58,8 @@ impl MasterKey {
         Self::derive(passphrase, salt, MEMORY_KIB, PASSES)
     }
 
-    /// Derives the key of a robust payload. Nothing of an image survives a messenger exactly, so the
-    /// salt is constant, and each guess must cost more instead.
+    /// Derives the key of a robust payload. Nothing of an image survives a messenger exactly, so
+    /// the salt is constant, and each guess must cost more instead.
     pub fn for_robust(passphrase: &Passphrase) -> Self {
         Self::derive(
             passphrase,
@@ -269,8 +269,8 @@ impl Passphrase {
         self.text.as_bytes()
     }
 
-    /// Returns the passphrases that an extraction tries: this one, and then up to four ways in which
-    /// an earlier version may have read it. Each of those has a warning, in case it succeeds.
+    /// Returns the passphrases that an extraction tries: this one, and then up to four ways in
+    /// which an earlier version may have read it. Each of those has a warning, in case it succeeds.
     pub fn readings(&self) -> impl Iterator<Item = (&Self, Option<ExtractWarning>)> {
         let older = self.older_readings.iter().map(|(reading, warning)| (reading, Some(*warning)));
         [(self, None)].into_iter().chain(older)

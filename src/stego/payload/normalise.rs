@@ -13,8 +13,8 @@ use super::warning::ExtractWarning;
 pub(super) type Text = Zeroizing<String>;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
-/// A longer text is replaced by its digest, so that it fits into a request. This is also the longest
-/// passphrase that version 0.1.0 accepts.
+/// A longer text is replaced by its digest, so that it fits into a request. This is also the
+/// longest passphrase that version 0.1.0 accepts.
 pub(super) const VERBATIM_BYTES_MAX: usize = 1024;
 /// The key of the HMAC in [`digest`].
 const DIGEST_LABEL: &[u8] = b"stegcluster/3/key file";
@@ -52,8 +52,9 @@ pub(super) fn normalise(text: &str) -> Text {
     Text::new(collect(chars.nfkc()).trim_matches('\n').to_owned())
 }
 
-/// Returns what `line` may have been before a chat or a phone's keyboard changed it: every combination
-/// of three corrections. The one with all of them comes first. Some may equal each other, or `line`.
+/// Returns what `line` may have been before a chat or a phone's keyboard changed it: every
+/// combination of three corrections. The one with all of them comes first. Some may equal each
+/// other, or `line`.
 pub(super) fn before_chat(line: &str) -> Vec<Text> {
     let mut readings = vec![Text::new(line.to_owned())];
     for correct in [with_small_first_letter, with_straight_quotes, trimmed] {
@@ -84,7 +85,8 @@ fn with_straight_quotes(line: &str) -> Text {
     }))
 }
 
-/// Returns a short key as it is, and otherwise its start and its end. Reads a binary key as Latin-1.
+/// Returns a short key as it is, and otherwise its start and its end. Reads a binary key as
+/// Latin-1.
 pub(super) fn excerpt(key: &[u8]) -> Text {
     fn ends(chars: impl Iterator<Item = char> + Clone) -> Text {
         let skipped = chars.clone().count().saturating_sub(2 * EXCERPT_END_CHARS);
@@ -98,8 +100,8 @@ pub(super) fn excerpt(key: &[u8]) -> Text {
     }
 }
 
-/// Returns the text that stands for a long or binary key. Its label sets it apart from the checksums
-/// that a record or a file listing may show.
+/// Returns the text that stands for a long or binary key. Its label sets it apart from the
+/// checksums that a record or a file listing may show.
 pub(super) fn digest(bytes: &[u8]) -> Text {
     let hmac = Hmac::<Sha256>::new_from_slice(DIGEST_LABEL);
     let hmac = hmac.expect("HMAC takes keys of any length (RFC 2104)").chain_update(bytes);

@@ -25,8 +25,8 @@ impl Phase1Header {
         Some(Self { body_bytes: u32::from_be_bytes(size), checksum: u32::from_be_bytes(checksum) })
     }
 
-    /// Checks `body`, and inflates it if it is a deflate stream. Only the old system's configuration
-    /// said whether it compressed.
+    /// Checks `body`, and inflates it if it is a deflate stream. Only the old system's
+    /// configuration said whether it compressed.
     ///
     /// # Errors
     /// [`StegoError::NoPayload`] if the checksum is wrong. See also [`compress::try_inflate`].

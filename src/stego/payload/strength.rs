@@ -5,13 +5,14 @@ use itertools::Itertools as _;
 use super::keys::Passphrase;
 use crate::error::{Result, StegoError};
 
-/// A robust secret's passphrase must withstand this many guesses. Twelve random characters do, and so
-/// do most phrases of three uncommon words.
+/// A robust secret's passphrase must withstand this many guesses. Twelve random characters do, and
+/// so do most phrases of three uncommon words.
 const GUESSES_MIN: u64 = 1_000_000_000_000;
 /// zxcvbn tries every way of reading symbols as letters. These rare ones would multiply its time.
 const COSTLY_SYMBOLS: [char; 4] = ['{', '[', '<', '|'];
-/// zxcvbn counts 10 guesses for any character that it does not know. A Chinese character or a Korean
-/// syllable is one of thousands, and counts for this many times as much. Eight uncommon ones then pass.
+/// zxcvbn counts 10 guesses for any character that it does not know. A Chinese character or a
+/// Korean syllable is one of thousands, and counts for this many times as much. Eight uncommon ones
+/// then pass.
 const LARGE_SCRIPT_FACTOR: u64 = 4;
 /// Numerals, and characters that are frequent in everyday phrases, count for no more than letters.
 const COMMON_CHINESE: &str = "零一二三四五六七八九十百千万我你他她它们的了是不在有和也都就要会能可以这那个\
@@ -42,8 +43,9 @@ impl Passphrase {
         Self::new(text).expect("the text is neither empty nor long")
     }
 
-    /// Checks that this passphrase is strong enough for a robust secret. The estimate is that of zxcvbn
-    /// (Wheeler 2016), which knows common passwords, English words, dates and keyboard patterns.
+    /// Checks that this passphrase is strong enough for a robust secret. The estimate is that of
+    /// zxcvbn (Wheeler 2016), which knows common passwords, English words, dates and keyboard
+    /// patterns.
     ///
     /// # Errors
     /// [`StegoError::GuessablePassphrase`]

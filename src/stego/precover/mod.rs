@@ -129,8 +129,8 @@ impl Conversion {
         }
     }
 
-    /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks. Unless
-    /// the cover was a JPEG, it keeps texts and the date only on request, like a stego PNG.
+    /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks.
+    /// Unless the cover was a JPEG, it keeps texts and the date only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
         let policy = if is_dropped { MetadataPolicy::Drop } else { policy };
@@ -140,7 +140,8 @@ impl Conversion {
     }
 }
 
-/// Like [`Conversion::add_metadata`], for a `stego` that is the JPEG `cover` with other coefficients.
+/// Like [`Conversion::add_metadata`], for a `stego` that is the JPEG `cover` with other
+/// coefficients.
 pub(crate) fn keep_metadata(
     cover: &[u8],
     stego: Vec<u8>,

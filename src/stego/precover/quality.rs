@@ -31,8 +31,9 @@ const DEVIATIONS_MIN: f64 = 6.0;
 /// The fewest estimated steps from which a quality is derived.
 const STEPS_MIN: usize = 3;
 
-/// Estimates the steps of the JPEG that a cover was decoded from. `unquantised` are the cover's luma
-/// coefficients, as in `CompressedImage`. Returns `None` if they do not cluster on this block grid.
+/// Estimates the steps of the JPEG that a cover was decoded from. `unquantised` are the cover's
+/// luma coefficients, as in `CompressedImage`. Returns `None` if they do not cluster on this block
+/// grid.
 pub(super) fn earlier_steps(unquantised: &[i16]) -> Option<EarlierSteps> {
     let blocks = unquantised.as_chunks::<64>().0;
     let sample = blocks.iter().step_by(blocks.len().div_ceil(BLOCKS_MAX).max(1));
@@ -49,8 +50,8 @@ pub(super) fn earlier_steps(unquantised: &[i16]) -> Option<EarlierSteps> {
 
 /// Returns the quality for a cover that was decoded from a JPEG with the `earlier` steps.
 ///
-/// If that JPEG had one of libjpeg's tables, the same table restores its coefficients, and the result
-/// looks compressed once. Otherwise no step may be finer than before.
+/// If that JPEG had one of libjpeg's tables, the same table restores its coefficients, and the
+/// result looks compressed once. Otherwise no step may be finer than before.
 pub(super) fn after_earlier_jpeg(earlier: &EarlierSteps) -> u8 {
     let known = earlier.iter().flatten().count();
     let matches = |quality: u8| {

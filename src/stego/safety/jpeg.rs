@@ -81,9 +81,10 @@ fn is_mostly_line_art(luma: &DctPlane) -> bool {
     detailed.clone().filter(is_drawn).count() as f64 > DRAWN_SHARE_MAX * detailed.count() as f64
 }
 
-/// Returns true if the histograms of several AC frequencies have gaps. After one compression they fall
-/// steadily. An earlier one with larger steps leaves only the values near its multiples (Lukas,
-/// Fridrich 2003, "Estimation of primary quantization matrix in double compressed JPEG images").
+/// Returns true if the histograms of several AC frequencies have gaps. After one compression they
+/// fall steadily. An earlier one with larger steps leaves only the values near its multiples
+/// (Lukas, Fridrich 2003, "Estimation of primary quantization matrix in double compressed JPEG
+/// images").
 fn is_double_compressed(blocks: &[[i16; 64]]) -> bool {
     let mut histograms = [[0_u32; HISTOGRAM_BINS]; 63];
     for block in blocks.iter().step_by((blocks.len() / HISTOGRAM_BLOCKS) | 1) {

@@ -25,8 +25,8 @@ const ONE_COLOUR_SHARE_MAX: f64 = 0.25;
 const PALETTE_COLOURS_MAX: usize = 256;
 /// The neighbours of a value that occurs this often are not missing by chance.
 const FREQUENT_COUNT_MIN: usize = 16;
-/// The highest [`new_value_share`] of a photo's colours. A nearly grey photo had up to 0.77, and palette
-/// images at least 0.88.
+/// The highest [`new_value_share`] of a photo's colours. A nearly grey photo had up to 0.77, and
+/// palette images at least 0.88.
 const NEW_COLOUR_SHARE_MAX: f64 = 0.85;
 /// The highest [`new_value_share`] of one channel's levels. It is 0 unless levels are unused.
 const NEW_LEVEL_SHARE_MAX: f64 = 0.05;

@@ -1,9 +1,9 @@
 //! Correlates against all issued ids when a watermark is too weak to decode. Begin with
 //! [`likely_ids`].
 //!
-//! Write a code word as a square of 32 × 32 bits. All information bits of our polar code lie in eight
-//! of its rows, so a column has only 256 possible values. One byte, its *symbol*, says which. The
-//! correlation of a whole word is then the sum of 32 table entries.
+//! Write a code word as a square of 32 × 32 bits. All information bits of our polar code lie in
+//! eight of its rows, so a column has only 256 possible values. One byte, its *symbol*, says which.
+//! The correlation of a whole word is then the sum of 32 table entries.
 
 use std::array::from_fn;
 

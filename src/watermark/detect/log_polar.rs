@@ -99,7 +99,8 @@ impl LogPolarCorrelator {
         rows
     }
 
-    /// Completes the 2D FFT of `rows`, zero-padded to [`ROWS`]. `visit` gets each column and its index.
+    /// Completes the 2D FFT of `rows`, zero-padded to [`ROWS`]. `visit` gets each column and its
+    /// index.
     fn transform_columns(&self, rows: &[Complex32], mut visit: impl FnMut(usize, &[Complex32])) {
         let mut column = vec![Complex32::ZERO; ROWS];
         let mut scratch = vec![Complex32::ZERO; self.column_fft.get_inplace_scratch_len()];
@@ -139,8 +140,8 @@ impl LogPolarCorrelator {
         peaks.into_iter().map(|peak| peak.warp).collect()
     }
 
-    /// Correlates the image's transformed `rows` with the template along the log frequency. Returns a
-    /// row for each of the `shifts`: for the image, and for the mirrored image.
+    /// Correlates the image's transformed `rows` with the template along the log frequency. Returns
+    /// a row for each of the `shifts`: for the image, and for the mirrored image.
     fn correlate_columns(&self, rows: Vec<Complex32>, shifts: Range<i32>) -> [Vec<Complex32>; 2] {
         let mut results = [(); 2].map(|()| vec![Complex32::ZERO; shifts.len() * COLUMNS]);
         let mut product = vec![Complex32::ZERO; ROWS];

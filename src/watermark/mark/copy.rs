@@ -72,8 +72,8 @@ impl CopyOptions {
         matches!(self.format, CopyFormat::Auto | CopyFormat::Jpeg)
     }
 
-    /// Returns the media type of the copies of `source`. Decodes no pixels, so a client can name the
-    /// copies before it requests them.
+    /// Returns the media type of the copies of `source`. Decodes no pixels, so a client can name
+    /// the copies before it requests them.
     pub fn media_type(&self, source: &mut ImageFile<'_>) -> &'static str {
         if self.keeps_jpeg() && jpeg::coefficient_bytes(source.bytes()).is_some() {
             return "image/jpeg";
@@ -97,7 +97,8 @@ impl CopyOptions {
             CopyFormat::WebP => Some(LossyFormat::WebP),
             CopyFormat::Auto if source.is_lossy() => {
                 let shape = source.shape();
-                // The formats of the web are so compact that a JPEG of twice the size would be coarse.
+                // The formats of the web are so compact that a JPEG of twice the size would be
+                // coarse.
                 let is_compact = matches!(source.format(), FileFormat::WebP | FileFormat::Avif);
                 let format =
                     if is_compact || shape.alpha { LossyFormat::WebP } else { LossyFormat::Jpeg };
@@ -180,8 +181,8 @@ impl Trial {
 pub struct MarkedCopy {
     /// A JPEG, PNG or WebP file.
     pub file: Bytes,
-    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels. A page is also
-    /// weak if it needs the original after any change but that to black and white.
+    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels. A page is
+    /// also weak if it needs the original after any change but that to black and white.
     pub robustness: Robustness,
     /// The results of simulated attacks. The first one is for the unchanged copy. Once a copy has
     /// passed with a wide margin, later copies of the same [`HostImage`] repeat its results.

@@ -223,8 +223,8 @@ impl Embedder {
     }
 
     /// Correlates the residuals of an upright, uncropped image with the code word and with the fine
-    /// band of `id`, like the detector. Returns the lower score, in standard deviations of the noise.
-    /// The residuals cover `frame`, downscaled by `factor`.
+    /// band of `id`, like the detector. Returns the lower score, in standard deviations of the
+    /// noise. The residuals cover `frame`, downscaled by `factor`.
     pub(crate) fn score(&self, residuals: Residuals, frame: Frame, factor: f64, id: u64) -> f32 {
         let scores = |it: &Plane| self.scores(it, frame.units_per_pixel() * factor, id);
         let residual = residuals.blended(|residual| scores(residual).pilots);

@@ -4,7 +4,8 @@
 //! The periodic pattern can be estimated from one copy, and then removed or forged. The fingerprint
 //! cannot, so it decides who is named. Its samples are called *chips*.
 //!
-//! It has two independent [`Band`]s. They have the same filters, but the low band's chips are larger.
+//! It has two independent [`Band`]s. They have the same filters, but the low band's chips are
+//! larger.
 //!
 //! A copy's score is the dot product of its chips with a vector of length 1 that comes from the
 //! suspect image. If the copy had no part in that image, the score is standard normal, whatever was
@@ -101,7 +102,8 @@ impl Fingerprints {
         Plane { width, height, values }.high_passed(HIGH_PASS_SIGMA)
     }
 
-    /// Returns the chips of `id` that [`Self::correlate`] multiplies with the weights of `evidence`.
+    /// Returns the chips of `id` that [`Self::correlate`] multiplies with the weights of
+    /// `evidence`.
     pub fn unfiltered(&self, id: u64, evidence: &Evidence) -> Plane {
         let [width, height] = evidence.weights.size();
         let levels = &*LEVELS;

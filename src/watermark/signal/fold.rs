@@ -25,7 +25,8 @@ fn bilateral_residual(luma: &Plane) -> Plane {
     const WINDOW: usize = 2 * RADIUS + 1;
     let width = luma.width;
     let height = luma.height;
-    // The horizontal pass runs ahead of the vertical one, and keeps only the rows that it still needs.
+    // The horizontal pass runs ahead of the vertical one, and keeps only the rows that it still
+    // needs.
     let mut smooth = Plane::new(width, WINDOW);
     let mut smoothed_rows = 0;
     let mut padded = vec![0.0; width + 2 * RADIUS];

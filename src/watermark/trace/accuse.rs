@@ -35,8 +35,8 @@ const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
 /// With this score of its fine band, a copy has a part in the leak.
 const FINE_BAND_MIN: f32 = 4.5;
-/// Beside such a copy, the low band of another one counts only if its fine band has this share of that
-/// score.
+/// Beside such a copy, the low band of another one counts only if its fine band has this share of
+/// that score.
 const FINE_BAND_SHARE_MIN: f32 = 0.5;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
@@ -71,8 +71,8 @@ impl Measurement {
 pub(crate) enum Account {
     #[default]
     Main,
-    /// For an image that looks like an older one. Their number grows with the ledger, which must not raise
-    /// the other thresholds.
+    /// For an image that looks like an older one. Their number grows with the ledger, which must
+    /// not raise the other thresholds.
     LookAlike,
 }
 
@@ -119,8 +119,8 @@ pub struct CopyScore {
     pub pattern: f32,
     /// What these scores prove.
     pub outcome: Outcome,
-    /// The share of the visible image that has the fingerprint of a named copy, 0 to 1. `None` unless the
-    /// rest certainly lacks it.
+    /// The share of the visible image that has the fingerprint of a named copy, 0 to 1. `None`
+    /// unless the rest certainly lacks it.
     pub marked_share: Option<f32>,
 }
 
@@ -165,9 +165,9 @@ pub struct Scores {
     pub confirmation_threshold: f32,
     /// What could explain the weakest name.
     pub forgery_check: ForgeryCheck,
-    /// The long side, in pixels, at which the finest band with each named fingerprint begins. A forger
-    /// needs more than that.
-    /// `None` if detection is blind, or if the suspect has too little detail.
+    /// The long side, in pixels, at which the finest band with each named fingerprint begins. A
+    /// forger needs more than that. `None` if detection is blind, or if the suspect has too little
+    /// detail.
     pub evidence_pixels: Option<u32>,
 }
 
@@ -285,8 +285,9 @@ impl Judge {
         }
     }
 
-    /// Returns false if the fine band comes from another copy. A forger can take the low band from a
-    /// thumbnail. Unlike [`super::thumbnail_check`], this also works in an image without any texture.
+    /// Returns false if the fine band comes from another copy. A forger can take the low band from
+    /// a thumbnail. Unlike [`super::thumbnail_check`], this also works in an image without any
+    /// texture.
     fn trusts_low_band(&self, copy: &Measurement) -> bool {
         self.strongest_fine < FINE_BAND_MIN
             || copy.fine() >= FINE_BAND_SHARE_MIN * self.strongest_fine

@@ -1,12 +1,12 @@
-//! Tests whether a named copy's fingerprint lies in only a part of the image. Somebody may have blended
-//! a published crop of that copy into the original. Begin with [`marked_share`].
+//! Tests whether a named copy's fingerprint lies in only a part of the image. Somebody may have
+//! blended a published crop of that copy into the original. Begin with [`marked_share`].
 //!
-//! The test takes the rectangles with the highest scores as the marked part. It reports them only if the
-//! fingerprint is certainly missing from the rest. It never adds or withdraws a name, so unlike the search
-//! it may choose by the fingerprint.
+//! The test takes the rectangles with the highest scores as the marked part. It reports them only
+//! if the fingerprint is certainly missing from the rest. It never adds or withdraws a name, so
+//! unlike the search it may choose by the fingerprint.
 //!
-//! The limits were chosen on 1,100 traces of real leaks and 90 of forgeries, from six photos and six
-//! graphics. docs/benchmarks.md has the results for another selection.
+//! The limits were chosen on 1,100 traces of real leaks and 90 of forgeries, from six photos and
+//! six graphics. docs/benchmarks.md has the results for another selection.
 
 use std::ops::Range;
 
@@ -32,8 +32,8 @@ const EXPECTED_SCORE_MIN: f32 = 9.0;
 /// expected one.
 const MISSING_SCORE_MAX: f32 = 3.0;
 const MISSING_SCORE_SHARE_MAX: f32 = 0.04;
-/// Compression and overexposure remove a watermark from flat areas. So this share of the image must be
-/// unmarked although it has structure.
+/// Compression and overexposure remove a watermark from flat areas. So this share of the image must
+/// be unmarked although it has structure.
 const STRUCTURED_SHARE_MIN: f32 = 0.1;
 /// In a bent image, the fingerprint of the rest is sought up to this many chips from its place.
 const DISPLACEMENT_CHIPS_MAX: isize = 3;
@@ -58,8 +58,9 @@ impl Rectangle {
 
 /// Returns the share of the visible image that has a fingerprint, if the rest certainly lacks it.
 ///
-/// `chips` is the fingerprint, and `evidence` has the suspect's weight for each chip. `structure` covers the
-/// same frame at any size, and is 1 where the recorded image is not flat, and otherwise 0.
+/// `chips` is the fingerprint, and `evidence` has the suspect's weight for each chip. `structure`
+/// covers the same frame at any size, and is 1 where the recorded image is not flat, and
+/// otherwise 0.
 pub(crate) fn marked_share(chips: &Plane, evidence: &Plane, structure: &Plane) -> Option<f32> {
     let correlations = products_by_cell(evidence, chips, [0, 0]);
     let variances = products_by_cell(evidence, evidence, [0, 0]);
@@ -97,8 +98,8 @@ pub(crate) fn marked_share(chips: &Plane, evidence: &Plane, structure: &Plane) -
     if is_missing && has_structure && !is_displaced() { Some(share) } else { None }
 }
 
-/// Returns the rectangle with the highest score, if it has the fingerprint. Ignores the cells in which
-/// `excluded` is 1.
+/// Returns the rectangle with the highest score, if it has the fingerprint. Ignores the cells in
+/// which `excluded` is 1.
 fn best_rectangle(correlations: &Plane, variances: &Plane, excluded: &Plane) -> Option<Rectangle> {
     let [correlations, variances] = [correlations, variances]
         .map(|cells| cells.clone().zip(excluded, |value, excluded| value * (1.0 - excluded)));
@@ -119,7 +120,8 @@ fn best_rectangle(correlations: &Plane, variances: &Plane, excluded: &Plane) -> 
     present.max_by(|a, b| a.score().total_cmp(&b.score()))
 }
 
-/// Returns the indexes, among `length`, that belong to the cell with this `number`. There is at least one.
+/// Returns the indexes, among `length`, that belong to the cell with this `number`. There is at
+/// least one.
 fn cell_range(number: usize, length: usize) -> Range<usize> {
     let start = number * length / CELLS;
     start..((number + 1) * length / CELLS).max(start + 1)

@@ -82,8 +82,8 @@ pub trait CopyIndex {
     /// The index cannot be read.
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 
-    /// Returns the copies of the file `original`, and at least one copy of each file that has one of
-    /// them as a parent. An item is an error if the index cannot be read.
+    /// Returns the copies of the file `original`, and at least one copy of each file that has one
+    /// of them as a parent. An item is an error if the index cannot be read.
     fn family(&self, original: Digest) -> impl Iterator<Item = Result<RecordedCopy, Self::Error>>;
 
     /// Returns one entry for each image for whose perceptual hash `distance` returns a number.

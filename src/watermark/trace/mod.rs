@@ -1,8 +1,8 @@
 //! Traces a suspect image to the copies from which it was made. Begin with [`search`].
 //!
 //! The search looks up copies in an [`index`], and proposes positions. [`scorer`] measures each
-//! proposal, [`accuse`] decides who is named, and [`thumbnail_check`] withdraws a name that rests only
-//! on a small image. [`coverage`] notes if only a part of the image has the watermark.
+//! proposal, [`accuse`] decides who is named, and [`thumbnail_check`] withdraws a name that rests
+//! only on a small image. [`coverage`] notes if only a part of the image has the watermark.
 //! [`finding`] holds the result. [`ranking`] chooses the originals for a search.
 
 pub(crate) mod accuse;

@@ -22,9 +22,9 @@ pub(crate) fn threshold(probability: f64) -> f32 {
 
 /// Returns one score for two. It is standard normal if they are, and if they are independent.
 ///
-/// Nobody knows which of the two an attack has spared, so they get the weights that give the highest
-/// sum. That sum has the chi-bar-squared distribution (Kudô, 1963), and the result is the normal
-/// score with the same tail. Near 6.5, the free choice costs 0.25.
+/// Nobody knows which of the two an attack has spared, so they get the weights that give the
+/// highest sum. That sum has the chi-bar-squared distribution (Kudô, 1963), and the result is the
+/// normal score with the same tail. Near 6.5, the free choice costs 0.25.
 pub(crate) fn combine(first: f32, second: f32) -> f32 {
     let [first, second] = [first, second].map(f64::from);
     let higher = first.max(second);

@@ -1,7 +1,7 @@
 //! Chooses, among many originals, those that a suspect may show. Begin with [`Ranking`].
 //!
-//! A trace aligns each of its originals with thousands of keypoints. The ranking does the same with the
-//! few hundred coarsest, and keeps only how well they fit. It reads no watermark.
+//! A trace aligns each of its originals with thousands of keypoints. The ranking does the same with
+//! the few hundred coarsest, and keeps only how well they fit. It reads no watermark.
 
 use itertools::Itertools as _;
 
@@ -10,18 +10,19 @@ use crate::verify::original::Original;
 use crate::vision::matching::best_score;
 use crate::vision::sift::{Features, PackedFeatures};
 
-/// The lowest score of an original that is worth a trace. In 173 hard leaks of six photos and six graphics,
-/// the right original had at least 8, and 2 % of the others had this much.
+/// The lowest score of an original that is worth a trace. In 173 hard leaks of six photos and six
+/// graphics, the right original had at least 8, and 2 % of the others had this much.
 const SCORE_MIN: f64 = 5.0;
-/// About this many pairs of keypoints are compared. So a small crop, which has few, also meets the finer
-/// keypoints of the original.
+/// About this many pairs of keypoints are compared. So a small crop, which has few, also meets the
+/// finer keypoints of the original.
 const COMPARISONS: usize = 2_000_000;
 /// The fewest keypoints of an original that are compared.
 const COMPARED_KEYPOINTS_MIN: usize = 480;
 /// An original with fewer keypoints cannot be ruled out.
 const KEYPOINTS_MIN: usize = 30;
 
-/// What a [`Ranking`] needs of an original. It takes about 180 kB, or twice that for a transparent image.
+/// What a [`Ranking`] needs of an original. It takes about 180 kB, or twice that for a transparent
+/// image.
 pub struct CoarseFeatures {
     layers: Vec<PackedFeatures>,
 }

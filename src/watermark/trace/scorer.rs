@@ -188,8 +188,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         }
     }
 
-    /// Begins the next step of the search. Each has a limit of its own, so that the many images that
-    /// one step proposes cannot starve the next.
+    /// Begins the next step of the search. Each has a limit of its own, so that the many images
+    /// that one step proposes cannot starve the next.
     pub fn begin_step(&mut self) {
         self.work = 0;
     }
@@ -317,7 +317,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 self.examined.push(Examined { original, mode, outline, result });
                 return Ok(result);
             }
-            // In a flat and coarsely compressed image, a blind filter leaves less noise than the original.
+            // In a flat and coarsely compressed image, a blind filter leaves less noise than the
+            // original.
             let is_absent = scores.copies.iter().all(|copy| copy.outcome == Outcome::Absent);
             if mode == Mode::Informed && is_absent {
                 scores = self.measure_blind(proposal, &copies).unwrap_or(scores);
@@ -332,7 +333,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 geometry,
                 scores,
             };
-            // Another alignment could only be worse, and must not restore a name that was withdrawn.
+            // Another alignment could only be worse, and must not restore a name that was
+            // withdrawn.
             result.is_explained = image.sources().next().is_some();
             if result.is_explained {
                 self.explain(&observation, to_suspect);
@@ -437,8 +439,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         scores
     }
 
-    /// Scores `copies` without their original. Returns `None` unless that names somebody. The caller has
-    /// compared the suspect with the original, and still applies [`thumbnail_check`].
+    /// Scores `copies` without their original. Returns `None` unless that names somebody. The
+    /// caller has compared the suspect with the original, and still applies [`thumbnail_check`].
     fn measure_blind(&mut self, proposal: &Proposal, copies: &[RecordedCopy]) -> Option<Scores> {
         let mut seen = self.observe(proposal, None).filter(Observation::is_shown)?;
         self.work += COMPARISON_WORK + copies.len();
@@ -537,8 +539,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     }
 
     /// Adds `image` to the findings. Of two results for the same image, keeps the stronger one,
-    /// unless each has a source that the other lacks. An informed result is stronger than a blind one,
-    /// even if it has withdrawn a name.
+    /// unless each has a source that the other lacks. An informed result is stronger than a blind
+    /// one, even if it has withdrawn a name.
     fn report(&mut self, image: LocatedImage) {
         let strength = |image: &LocatedImage| {
             let best = &image.scores.copies[0];

@@ -50,10 +50,11 @@ const SAME_OUTLINE_SHARE: f64 = 0.005;
 const CROPPED_OUTLINES_MAX: usize = 4;
 /// The lowest score at which a known id is worth a comparison of the images.
 const KNOWN_ID_SCORE_MIN: f32 = 4.5;
-/// Among a million ids, several reach [`KNOWN_ID_SCORE_MIN`] by chance, but hardly any reaches this.
+/// Among a million ids, several reach [`KNOWN_ID_SCORE_MIN`] by chance, but hardly any reaches
+/// this.
 const RARE_ID_SCORE_MIN: f32 = 6.0;
-/// An id with a lower score is followed only if its thumbnail resembles the suspect this much. Weak real
-/// leaks had about 0.99. Smooth parts of unrelated photos often exceed 0.45.
+/// An id with a lower score is followed only if its thumbnail resembles the suspect this much. Weak
+/// real leaks had about 0.99. Smooth parts of unrelated photos often exceed 0.45.
 const RESEMBLANCE_MIN: f32 = 0.85;
 /// A full search examines at least this many of the images that look alike: see [`nearest_so_far`].
 const FULL_SIMILAR_COUNT: usize = 32;
@@ -466,8 +467,9 @@ impl<I: CopyIndex> Tracer<'_, I> {
 
 /// Returns each of `images` that was among the `count` nearest when it was recorded, oldest first.
 ///
-/// These include the `count` nearest of all. But a later image cannot displace an earlier one, or come
-/// before it and so raise its threshold. Of n images, about `count` × (1 + ln(n / `count`)) are chosen.
+/// These include the `count` nearest of all. But a later image cannot displace an earlier one, or
+/// come before it and so raise its threshold. Of n images, about `count` × (1 + ln(n / `count`))
+/// are chosen.
 fn nearest_so_far(images: &[SimilarImage], count: usize) -> Vec<SimilarImage> {
     let mut distances = BinaryHeap::from(vec![u32::MAX; count]);
     let mut chosen = Vec::new();

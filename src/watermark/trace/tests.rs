@@ -201,7 +201,8 @@ fn original_exposes_another_picture_in_the_colours() {
 
 #[test]
 fn flat_page_around_a_colourful_copy_is_no_other_picture() {
-    // The page replaces the smooth margin of the original, which has the same colours as the middle.
+    // The page replaces the smooth margin of the original, which has the same colours as the
+    // middle.
     const MARGIN: u32 = 128;
     let photo = load(PHOTO).into_rgb8();
     let wide = SIDE + 2 * MARGIN;
@@ -224,7 +225,8 @@ fn flat_page_around_a_colourful_copy_is_no_other_picture() {
 
 #[test]
 fn name_that_the_subtraction_loses_is_found_blind() {
-    // Coarse compression of a flat image has this effect in part. Here the original cancels the watermark.
+    // Coarse compression of a flat image has this effect in part. Here the original cancels the
+    // watermark.
     let copy = png(marked::<1>().1[0].clone());
     let mut ledger = Ledger::new();
     ledger.record(&copy, [ANNA, BOB]);

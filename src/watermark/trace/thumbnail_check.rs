@@ -1,12 +1,12 @@
-//! Tests whether a named copy reached the suspect only through a small image, which anybody may have
-//! downloaded. Begin with [`apply`].
+//! Tests whether a named copy reached the suspect only through a small image, which anybody may
+//! have downloaded. Begin with [`apply`].
 //!
-//! The *share* of a copy is its strength in the suspect's detail, divided by its strength in the coarse
-//! band (see [`crate::verify::detail`]). A copy loses its name only if that share is certainly too low.
-//! A real thumbnail has no detail, so nothing is certain, and it keeps its name.
+//! The *share* of a copy is its strength in the suspect's detail, divided by its strength in the
+//! coarse band (see [`crate::verify::detail`]). A copy loses its name only if that share is
+//! certainly too low. A real thumbnail has no detail, so nothing is certain, and it keeps its name.
 //!
-//! The limits were chosen on ten photos of 1,920 pixels, on smaller and coarser JPEGs of them, and on six
-//! drawn graphics. docs/benchmarks.md has the results for ten other photos.
+//! The limits were chosen on ten photos of 1,920 pixels, on smaller and coarser JPEGs of them, and
+//! on six drawn graphics. docs/benchmarks.md has the results for ten other photos.
 
 use stegcluster_types::ForgeryCheck;
 
@@ -14,17 +14,18 @@ use crate::signal::frame::Frame;
 use crate::trace::accuse::{Outcome, Scores};
 use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
 
-/// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400 pixels
-/// had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of the photos of 1,920
-/// pixels had at least 0.33. Smaller originals had less: see [`FULL_SHARE_SIDE_PIXELS`].
+/// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400
+/// pixels had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of the photos of
+/// 1,920 pixels had at least 0.33. Smaller originals had less: see [`FULL_SHARE_SIDE_PIXELS`].
 const SHARES_MIN: [f32; BANDS] = [0.0, 0.25, 0.1];
-/// The JPEG compression of a small original removes much of the watermark from its detail. Below this
-/// many pixels, squared, [`SHARES_MIN`] falls in proportion to the area.
+/// The JPEG compression of a small original removes much of the watermark from its detail. Below
+/// this many pixels, squared, [`SHARES_MIN`] falls in proportion to the area.
 const FULL_SHARE_SIDE_PIXELS: f64 = 1000.0;
-/// All copies in a real mix have lost equally much. So none has less than this part of the highest share.
+/// All copies in a real mix have lost equally much. So none has less than this part of the highest
+/// share.
 const HIGHEST_SHARE_PART_MIN: f32 = 0.4;
-/// With a higher share in a band, the source of the suspect had that band. A lower share may have leaked
-/// through the filters.
+/// With a higher share in a band, the source of the suspect had that band. A lower share may have
+/// leaked through the filters.
 const REACHED_SHARE_MIN: f32 = 0.15;
 /// A fingerprint with this many standard errors is present in a band.
 const PRESENT_ERRORS: f32 = 5.0;
@@ -33,9 +34,9 @@ const CERTAIN_ERRORS: f32 = 2.5;
 /// An image with at most this long side, in pixels, is a thumbnail.
 const THUMBNAIL_PIXELS_MAX: f64 = 400.0;
 
-/// Takes the name from each copy that fails the test, and sets [`Scores::forgery_check`]. `measured`
-/// has the id and the strengths of each copy whose scores are no coincidence. The suspect shows `frame` at
-/// this `scale`.
+/// Takes the name from each copy that fails the test, and sets [`Scores::forgery_check`].
+/// `measured` has the id and the strengths of each copy whose scores are no coincidence. The
+/// suspect shows `frame` at this `scale`.
 pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: Frame, scale: f64) {
     let all: Vec<&Strengths> = measured.iter().map(|(_, strengths)| strengths).collect();
     let highest_shares = highest_shares(&all);
@@ -49,8 +50,8 @@ pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: F
     }
     // `None` is the lowest value, so one copy without a known reach decides.
     let band = finest_bands.into_iter().min().flatten();
-    // An enlarged and sharpened thumbnail reaches every band but the last. One that was scaled without
-    // smoothing may reach that too.
+    // An enlarged and sharpened thumbnail reaches every band but the last. One that was scaled
+    // without smoothing may reach that too.
     let long_side = frame.pixels[0].max(frame.pixels[1]) as f64 * scale.min(1.0);
     if band == Some(BANDS - 1) && long_side.round() > THUMBNAIL_PIXELS_MAX {
         scores.forgery_check = ForgeryCheck::LargerPost;
@@ -61,7 +62,8 @@ pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: F
 
 /// Returns why the copy with the strengths `own` is only a lead. See [`highest_shares`].
 fn objection(own: &Strengths, highest_shares: [f32; BANDS], frame: Frame) -> Option<Outcome> {
-    // A forger cannot take the finest detail from a thumbnail, whatever he has done to the other bands.
+    // A forger cannot take the finest detail from a thumbnail, whatever he has done to the other
+    // bands.
     if own.iter().flatten().next_back().is_some_and(|&finest| is_reached(finest)) {
         return None;
     }

@@ -1,10 +1,11 @@
 //! Finds another picture in the colours of a suspect image. Begin with [`foreign_share`].
 //!
-//! The watermark is in the luma. A forger can keep a faint copy there, and show another photo in the
-//! chroma. An honest edit changes each colour by a rule, so the original predicts its chroma.
+//! The watermark is in the luma. A forger can keep a faint copy there, and show another photo in
+//! the chroma. An honest edit changes each colour by a rule, so the original predicts its chroma.
 //!
-//! The rule is fitted to the steps between neighbouring cells, not to the cells. A flat page around a leak
-//! matches any flat part of the original. Its colour would bend the rule, but it has no steps.
+//! The rule is fitted to the steps between neighbouring cells, not to the cells. A flat page around
+//! a leak matches any flat part of the original. Its colour would bend the rule, but it has no
+//! steps.
 
 use itertools::{Itertools as _, iproduct};
 use nalgebra::{SMatrix, SVector, Vector2};
@@ -19,8 +20,8 @@ const STEP_LEVELS: f64 = 12.0;
 /// Each step adds this much to the explained edges, so that noise in a flat image is no picture.
 const FLAT_WEIGHT: f64 = 0.01;
 /// The weight of a step beside a cell that is not compared. It may cross the border of a frame or a
-/// sticker whose brightness hides it from the comparison. With 0, a forger could leave no other steps.
-/// It was chosen on 350 leaks on pages, in frames and under captions.
+/// sticker whose brightness hides it from the comparison. With 0, a forger could leave no other
+/// steps. It was chosen on 350 leaks on pages, in frames and under captions.
 const BORDER_WEIGHT: f64 = 0.2;
 /// Makes the rule unique if the original has few colours (ridge regression).
 const RIDGE: f64 = 1e-8;

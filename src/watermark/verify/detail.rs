@@ -1,13 +1,15 @@
-//! Measures how much of a fingerprint lies in each size of a suspect's detail. It needs the original.
-//! Begin with [`Detail::strengths`].
+//! Measures how much of a fingerprint lies in each size of a suspect's detail. It needs the
+//! original. Begin with [`Detail::strengths`].
 //!
-//! Scaling, filters and compression cannot tell a watermark from the image's own detail, so they pass
-//! both with about the same gain. The *strength* of a fingerprint is its amplitude divided by that gain.
-//! In a real leak it is similar in all bands. But a forger who adds a thumbnail to another file has the
-//! fingerprint only in the coarse band, although the image's fine detail is present.
+//! Scaling, filters and compression cannot tell a watermark from the image's own detail, so they
+//! pass both with about the same gain. The *strength* of a fingerprint is its amplitude divided by
+//! that gain. In a real leak it is similar in all bands. But a forger who adds a thumbnail to
+//! another file has the fingerprint only in the coarse band, although the image's fine detail is
+//! present.
 //!
-//! Each tile gives one estimate of a strength. The result is their mean, weighted by their precision.
-//! Its standard error comes from their scatter (White, 1980), so it needs no model of the noise.
+//! Each tile gives one estimate of a strength. The result is their mean, weighted by their
+//! precision. Its standard error comes from their scatter (White, 1980), so it needs no model of
+//! the noise.
 
 use itertools::izip;
 
@@ -17,8 +19,9 @@ use crate::vision::plane::{Plane, upsample};
 
 /// The number of bands of detail.
 pub(crate) const BANDS: usize = 3;
-/// The frequencies at which these bands begin and end, in cycles per unit. The coarse band lies below
-/// the first. A photo of 3:2 reaches them with about 230, 330, 450 and 590 pixels on its long side.
+/// The frequencies at which these bands begin and end, in cycles per unit. The coarse band lies
+/// below the first. A photo of 3:2 reaches them with about 230, 330, 450 and 590 pixels on its long
+/// side.
 pub(crate) const BAND_EDGES: [f64; BANDS + 1] = [0.09, 0.13, 0.18, 0.235];
 /// The radius of the filters between the bands, in samples.
 const FILTER_RADIUS: usize = 12;
@@ -30,15 +33,16 @@ const COARSE_SIGMA: f64 = 8.0;
 const TILE_SAMPLES: f64 = 16.0;
 /// With a lower gain, a tile has lost the image's detail, and says nothing about the watermark.
 const GAIN_MIN: f32 = 0.25;
-/// With a lower gain in the whole image, a band counts as missing. The gain of a thumbnail falls steeply
-/// within its last band, and the image has more of its power at the low end than the fingerprint.
+/// With a lower gain in the whole image, a band counts as missing. The gain of a thumbnail falls
+/// steeply within its last band, and the image has more of its power at the low end than the
+/// fingerprint.
 const OVERALL_GAIN_MIN: f32 = 0.5;
 /// The detail of a tile must exceed its noise by this power, in grey levels squared.
 const DETAIL_POWER_MIN: f32 = 0.05;
 /// Draws the gain of a flat tile towards that of the whole image, in grey levels squared.
 const FLAT_POWER: f32 = 0.01;
-/// No tile counts as more precise than this variance of a strength. Otherwise a few tiles would decide,
-/// in which compression has restored the original exactly.
+/// No tile counts as more precise than this variance of a strength. Otherwise a few tiles would
+/// decide, in which compression has restored the original exactly.
 const VARIANCE_MIN: f32 = 0.01;
 /// Fewer tiles than this, counted by their weights, give no reliable standard error.
 const TILES_MIN: f32 = 15.0;
@@ -50,8 +54,8 @@ pub(crate) struct Estimate {
     pub error: f32,
 }
 
-/// The strengths of one fingerprint, in the tiles that have the detail of one band. Only their ratio has
-/// a meaning, because the strength of a copy depends on its image.
+/// The strengths of one fingerprint, in the tiles that have the detail of one band. Only their
+/// ratio has a meaning, because the strength of a copy depends on its image.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct BandStrength {
     /// In that band.
@@ -90,7 +94,8 @@ struct Residual {
     tile_side: f64,
     /// For each tile: the factor between a fingerprint's strength and its amplitude in `rest`.
     scales: Plane,
-    /// For each tile: the precision of a strength. It is 0 where the suspect lacks the image's detail.
+    /// For each tile: the precision of a strength. It is 0 where the suspect lacks the image's
+    /// detail.
     weights: Plane,
 }
 
@@ -161,13 +166,15 @@ impl Detail {
         Some(Self { size: suspect.size(), units_per_sample, coarse, bands })
     }
 
-    /// Measures a fingerprint, which is given as the chips of its `fine` band and of its `low` band.
+    /// Measures a fingerprint, which is given as the chips of its `fine` band and of its `low`
+    /// band.
     pub fn strengths(&self, fine: &Plane, low: &Plane) -> Strengths {
         let fine = Layers::new(&upsample(fine, self.size, 2.0).to_plane(), self.units_per_sample);
         let low =
             upsample(low, fine.coarse.size(), 2.0 * LOW_CHIP_FACTOR / COARSE_FACTOR).to_plane();
-        // Any of these may be missing. A graphic has little of the low band, a tiny thumbnail has little
-        // of the fine one, and a forger can omit the coarse band. So the strongest one counts.
+        // Any of these may be missing. A graphic has little of the low band, a tiny thumbnail has
+        // little of the fine one, and a forger can omit the coarse band. So the strongest one
+        // counts.
         let mut coarser =
             Vec::from([&fine.coarse, &low].map(|signal| self.coarse.strengths(signal)));
         std::array::from_fn(|index| {

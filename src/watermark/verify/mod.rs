@@ -2,7 +2,8 @@
 //!
 //! Blind detection uses the [`thumbnail`], and informed detection the [`original`]. Both refine the
 //! alignment with a [`displacement`], and get their verdict from [`similarity`]. With the original,
-//! [`colour`] also compares the chroma, and [`detail`] measures a fingerprint in each size of detail.
+//! [`colour`] also compares the chroma, and [`detail`] measures a fingerprint in each size of
+//! detail.
 
 pub(crate) mod colour;
 pub(crate) mod detail;

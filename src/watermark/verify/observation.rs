@@ -21,8 +21,9 @@ use crate::vision::resample::{Flow, Rectified, Resampler};
 /// An alignment is kept only if it preserves this share of the similarity. The iteration can
 /// diverge in an image with little detail.
 const REFINED_SIMILARITY_SHARE_MIN: f32 = 0.9;
-/// With a larger [`foreign_share`], the colours show another picture. This limit was chosen between real
-/// leaks with surroundings, tints or coarse compression, and 120 forgeries. It exposes 112 of those.
+/// With a larger [`foreign_share`], the colours show another picture. This limit was chosen between
+/// real leaks with surroundings, tints or coarse compression, and 120 forgeries. It exposes 112 of
+/// those.
 const FOREIGN_COLOUR_SHARE_MAX: f64 = 0.22;
 
 /// Whether detection has the original. Informed detection is the stronger one.
@@ -157,7 +158,8 @@ impl Observation {
         }
     }
 
-    /// Like [`Self::residuals`], for the low band. Without the original, the image drowns that band.
+    /// Like [`Self::residuals`], for the low band. Without the original, the image drowns that
+    /// band.
     pub fn low_residual(&self) -> Option<Plane> {
         let Rectification::Informed { reference, rectified, pair } = &self.rectification else {
             return None;

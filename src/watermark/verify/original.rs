@@ -155,7 +155,8 @@ pub(crate) struct Pair {
 }
 
 impl Reference {
-    /// Pairs the original with a `suspect` that was rectified to the same frame. See [`Pair::valid`].
+    /// Pairs the original with a `suspect` that was rectified to the same frame. See
+    /// [`Pair::valid`].
     pub fn pair(&self, suspect: Plane, valid: Plane) -> Pair {
         Pair { toned: match_tones(&self.luma, &suspect, &valid), suspect, valid }
     }
@@ -175,8 +176,8 @@ impl Reference {
         self.frame.extent()[0] / self.luma.width as f64
     }
 
-    /// Subtracts the original from the suspect. Weights the rest by the watermark's expected strength over
-    /// the local noise power.
+    /// Subtracts the original from the suspect. Weights the rest by the watermark's expected
+    /// strength over the local noise power.
     pub fn residuals(&self, pair: &Pair, has_strokes: bool) -> Residuals {
         let rest = over_noise(subtract(&pair.toned, &pair.suspect, &pair.valid), NOISE_FLOOR);
         let rest = rest.zip(&pair.valid, |rest, valid| rest * valid);
@@ -184,7 +185,8 @@ impl Reference {
         Residuals { plain: self.masked(rest, 1.0), strokes }
     }
 
-    /// Like [`Self::residuals`], for the low band. The result has two samples per chip of that band.
+    /// Like [`Self::residuals`], for the low band. The result has two samples per chip of that
+    /// band.
     pub fn low_residual(&self, pair: &Pair) -> Plane {
         let reduce = |plane: &Plane| plane.blurred(ANTI_ALIAS_SIGMA).downscale(LOW_CHIP_FACTOR);
         let toned = reduce(&pair.toned);

@@ -162,8 +162,8 @@ impl Thumbnail {
         likeliest.map(|position| lattice.to_image_from(position.corner)).collect()
     }
 
-    /// Returns the correlation with the suspect of `lattice` at the likeliest position, -1 to 1. This
-    /// is far cheaper than [`Self::compare`], which needs a rectified suspect.
+    /// Returns the correlation with the suspect of `lattice` at the likeliest position, -1 to 1.
+    /// This is far cheaper than [`Self::compare`], which needs a rectified suspect.
     pub(crate) fn resemblance(&self, lattice: &Lattice) -> f32 {
         let Some(best) = self.rank_whole(lattice).into_iter().next() else { return 0.0 };
         let correlation = |layer: &Plane| {
@@ -273,8 +273,8 @@ impl Lattice {
         Some(Self { steps: steps(&cells, STRIDE), to_image, centre: [x - left, y - top] })
     }
 
-    /// Lays the steps of a thumbnail on the lattice, with their top left corner at this point. Returns
-    /// each visible step.
+    /// Lays the steps of a thumbnail on the lattice, with their top left corner at this point.
+    /// Returns each visible step.
     fn pairs(&self, known: &[Plane; 2], [left, top]: [isize; 2]) -> impl Iterator<Item = StepPair> {
         let [columns, rows] = known[0].size();
         let [width, height] = self.steps[0].size();

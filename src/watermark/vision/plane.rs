@@ -270,8 +270,9 @@ impl Plane {
         self.convolved(radius, |offset| (-0.5 * (offset / sigma).powi(2)).exp())
     }
 
-    /// Removes the frequencies above `cutoff` cycles per value, along each axis. The filter is a sinc
-    /// under a Hann window, and falls from 1 to 0 within `1 / radius` on each side of the cutoff.
+    /// Removes the frequencies above `cutoff` cycles per value, along each axis. The filter is a
+    /// sinc under a Hann window, and falls from 1 to 0 within `1 / radius` on each side of the
+    /// cutoff.
     pub fn low_passed(&self, cutoff: f64, radius: usize) -> Self {
         self.convolved(radius, |offset| {
             let phase = TAU * cutoff * offset;

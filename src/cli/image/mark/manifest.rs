@@ -36,7 +36,8 @@ impl Manifest {
     /// Reads the manifest in `dir`, if there is one, without the rows whose files are gone.
     ///
     /// # Errors
-    /// It cannot be read or written. It is never replaced then, because only its rows have the addresses.
+    /// It cannot be read or written. It is never replaced then, because only its rows have the
+    /// addresses.
     pub fn open(dir: &Path) -> Result<Self> {
         let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new() };
         manifest.load()?;
@@ -123,7 +124,8 @@ impl Manifest {
         path.strip_prefix(&self.dir).unwrap_or(path).to_string_lossy().into_owned()
     }
 
-    /// Calls `change`, and replaces the file atomically. Keeps the rows that another run has added meanwhile.
+    /// Calls `change`, and replaces the file atomically. Keeps the rows that another run has added
+    /// meanwhile.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -169,8 +171,8 @@ fn parse(file: &[u8]) -> Option<Vec<Row>> {
     rows.collect()
 }
 
-/// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the dashboard's
-/// `delivery.js` does the same.
+/// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the
+/// dashboard's `delivery.js` does the same.
 fn as_text(cell: &str) -> String {
     let escape = |part: &str| if starts_formula(part) { format!("'{part}") } else { part.into() };
     cell.split_inclusive(CELL_ENDS).map(escape).collect()

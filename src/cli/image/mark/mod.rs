@@ -1,7 +1,8 @@
-//! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with [`run`].
+//! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with
+//! [`run`].
 //!
-//! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the copies that
-//! are missing, and lists them in a `manifest`.
+//! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the
+//! copies that are missing, and lists them in a `manifest`.
 
 mod manifest;
 mod plan;
@@ -56,8 +57,8 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// and record. Repeating a command makes only the missing copies. If two copies would get the same
 /// path, none is made.
 ///
-/// Several images are shared among the nodes that you name in --servers, that you run on this host, or
-/// that use TLS. A node on another machine needs a token.
+/// Several images are shared among the nodes that you name in --servers, that you run on this host,
+/// or that use TLS. A node on another machine needs a token.
 ///
 /// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
@@ -86,21 +87,22 @@ pub struct MarkArgs {
     /// Name of the image in the ledger [default: its file name]
     #[arg(long, value_name = "TEXT")]
     title: Option<Title>,
-    /// The directory for the copies; `-` writes a single copy to standard output [default: the image's directory]
+    /// The directory for the copies; `-` writes a single copy to standard output [default: the
+    /// image's directory]
     #[arg(long, short, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Also mark the images in subdirectories; --out gets the same subdirectories
     #[arg(long, short)]
     recursive: bool,
-    /// Format of the copies: jpeg, png, webp, or auto (a JPEG or a HEIC gives a JPEG, a lossy WebP or
-    /// AVIF a WebP, and a lossless image a PNG)
+    /// Format of the copies: jpeg, png, webp, or auto (a JPEG or a HEIC gives a JPEG, a lossy WebP
+    /// or AVIF a WebP, and a lossless image a PNG)
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: CopyFormat,
     /// Fill transparent areas: white or black
     #[arg(long, value_name = "COLOUR")]
     background: Option<Background>,
-    /// The image's metadata to keep: all, no-location or none. Previews are always removed [default:
-    /// no-location]
+    /// The image's metadata to keep: all, no-location or none. Previews are always removed
+    /// [default: no-location]
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Make all copies again, and overwrite existing files
@@ -193,8 +195,8 @@ struct CopyCounts {
 /// does not stop the other images.
 ///
 /// # Errors
-/// The recipients cannot be read or contradict a manifest, two copies would get the same path, or `--out`
-/// is unusable.
+/// The recipients cannot be read or contradict a manifest, two copies would get the same path, or
+/// `--out` is unusable.
 pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
@@ -401,8 +403,8 @@ impl Marker<'_> {
         Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
     }
 
-    /// Fails unless `record`, which is that of the file at `path`, shows the wanted copy. One that was made
-    /// with other options may have a GPS position, for example.
+    /// Fails unless `record`, which is that of the file at `path`, shows the wanted copy. One that
+    /// was made with other options may have a GPS position, for example.
     fn check_existing(
         &self,
         source: &Source,
@@ -557,7 +559,8 @@ impl Marker<'_> {
 }
 
 impl Source<'_> {
-    /// Returns true if `record` is that of a copy of this image, whatever has happened to its metadata since.
+    /// Returns true if `record` is that of a copy of this image, whatever has happened to its
+    /// metadata since.
     fn is_original_of(&self, record: &Record) -> bool {
         if record.cover_sha256 == self.sha256 {
             return true;

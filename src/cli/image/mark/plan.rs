@@ -136,8 +136,8 @@ fn check_collisions(jobs: &[Job<Result<ImagePlan>>], recipients: &[ListedRecipie
     Ok(())
 }
 
-/// Notes where a copy's path is that of an image. Only the ledger knows whether that file is the copy
-/// from an earlier run, or an original that must not be overwritten.
+/// Notes where a copy's path is that of an image. Only the ledger knows whether that file is the
+/// copy from an earlier run, or an original that must not be overwritten.
 fn find_targets_among_inputs(jobs: &mut [Job<Result<ImagePlan>>]) {
     let inputs: HashSet<PathBuf> = jobs.iter().map(|job| resolved(&job.path)).collect();
     let mut overlap = HashSet::new();

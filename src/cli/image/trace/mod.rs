@@ -1,7 +1,7 @@
 //! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`].
 //!
-//! `originals` traces with the files that the user has named, and `remembered` with those that `mark` has
-//! listed. `stegcluster_report` words the result.
+//! `originals` traces with the files that the user has named, and `remembered` with those that
+//! `mark` has listed. `stegcluster_report` words the result.
 
 mod originals;
 mod remembered;
@@ -38,9 +38,9 @@ use crate::output::destination::Destination;
 /// Locates marked images in the file, and scores all their copies. Names every recipient whose
 /// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
 ///
-/// With the original, it traces much smaller, photographed or attacked leaks. It finds the originals
-/// that you have marked on this machine, and sends them only to your own node, or over TLS. For any
-/// other, pass --original.
+/// With the original, it traces much smaller, photographed or attacked leaks. It finds the
+/// originals that you have marked on this machine, and sends them only to your own node, or over
+/// TLS. For any other, pass --original.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -56,11 +56,12 @@ pub struct TraceArgs {
     /// Images or directories, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The file that was marked, even with new keywords, or a directory of such files; may be repeated
+    /// The file that was marked, even with new keywords, or a directory of such files; may be
+    /// repeated
     ///
     /// Up to three files are all searched. A directory, or more files, are first ranked on this
-    /// machine, and only the likely ones are sent to a node [default: the files that you have marked
-    /// on this machine]
+    /// machine, and only the likely ones are sent to a node [default: the files that you have
+    /// marked on this machine]
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
     /// Also search subdirectories, for images and for originals
@@ -185,8 +186,9 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
 }
 
 impl OriginalSource {
-    /// Returns the originals that `mark` has listed, and that one of `servers` may get. The user has not
-    /// asked to send them, so no network may see them, and a foreign cluster gets only its own.
+    /// Returns the originals that `mark` has listed, and that one of `servers` may get. The user
+    /// has not asked to send them, so no network may see them, and a foreign cluster gets only its
+    /// own.
     fn of_this_machine(cluster: &Cluster, servers: &Servers, consistency: Consistency) -> Self {
         let mut listed = match OriginalList::of_this_user().map(|list| list.read()) {
             Some(Ok(listed)) => listed,

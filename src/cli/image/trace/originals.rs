@@ -1,8 +1,8 @@
 //! Checks originals against the ledger, and traces an image with those that it may show. Begin with
 //! [`Originals`], which are those that the user has named.
 //!
-//! A node searches every original of a request. So many originals are ranked here first, which also saves
-//! their upload for each image.
+//! A node searches every original of a request. So many originals are ranked here first, which also
+//! saves their upload for each image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,8 @@ use crate::image::batch::{for_each_in_order, images_at_once};
 use crate::output;
 
 const LOOKING_UP: &str = "looking up the originals";
-/// The codes of the warnings that only the likely originals were searched, and that some of those were not.
+/// The codes of the warnings that only the likely originals were searched, and that some of those
+/// were not.
 pub const ORIGINALS_RANKED: &str = "originals_ranked";
 pub const ORIGINALS_SKIPPED: &str = "originals_skipped";
 pub const ONLY_RANKED: &str = "only the originals that resemble the file were searched; if you suspect \
@@ -36,8 +37,8 @@ pub const ONLY_RANKED: &str = "only the originals that resemble the file were se
 /// While nobody is named, this many originals are searched even if the image hardly resembles them.
 const GUESSES: usize = 3;
 
-/// The files from which copies were marked. Their content is read again when it is needed, because a
-/// directory of originals may not fit into memory.
+/// The files from which copies were marked. Their content is read again when it is needed, because
+/// a directory of originals may not fit into memory.
 pub struct Originals {
     files: Vec<Original>,
     /// True if the user has named a directory.
@@ -48,7 +49,8 @@ pub struct Originals {
 pub struct Original {
     pub path: PathBuf,
     pub pixel_digest: Digest,
-    /// The SHA-256 that this image had whenever it was marked. A change of its metadata gives it another.
+    /// The SHA-256 that this image had whenever it was marked. A change of its metadata gives it
+    /// another.
     marked_as: BTreeSet<Digest>,
     bytes: u64,
     /// They are computed when the first image needs them.
@@ -237,9 +239,9 @@ pub fn guesses(response: &TraceResponse) -> usize {
     if response.is_traced() { 0 } else { GUESSES }
 }
 
-/// Sends the originals in `queue` in as few requests as possible. Each request repeats the originals whose
-/// watermark was found, so the last response replaces the earlier ones. That includes the watermarks of
-/// the `blind` response, because their originals may have refuted them.
+/// Sends the originals in `queue` in as few requests as possible. Each request repeats the
+/// originals whose watermark was found, so the last response replaces the earlier ones. That
+/// includes the watermarks of the `blind` response, because their originals may have refuted them.
 ///
 /// # Errors
 /// A request failed, or an original cannot be read.
@@ -274,8 +276,8 @@ pub fn trace_in_batches<'a>(
     }
 }
 
-/// Asks the ledger about the file's SHA-256, which is all that older records have, and about its pixel
-/// digest.
+/// Asks the ledger about the file's SHA-256, which is all that older records have, and about its
+/// pixel digest.
 ///
 /// # Errors
 /// The file is no image, or it or the ledger cannot be read.
@@ -336,7 +338,8 @@ impl Original {
         response.mentioned_images().any(|digest| self.has_digest(digest))
     }
 
-    /// Like [`Self::is_mentioned_in`], but false if this file is only mentioned as the copy that has leaked.
+    /// Like [`Self::is_mentioned_in`], but false if this file is only mentioned as the copy that
+    /// has leaked.
     fn is_subject_of(&self, response: &TraceResponse) -> bool {
         let leads = response.leads.iter().filter_map(|lead| lead.record.as_ref());
         let mut records = response.records.iter().chain(leads);

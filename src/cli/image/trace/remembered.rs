@@ -1,8 +1,8 @@
 //! Traces an image with the originals that `mark` has listed on this machine. Begin with
 //! [`Remembered::refine`].
 //!
-//! The list may have thousands of files. A blind trace usually shows which one is needed, and no other
-//! is opened. If it names nobody, the newest files are ranked, for a limited time.
+//! The list may have thousands of files. A blind trace usually shows which one is needed, and no
+//! other is opened. If it names nobody, the newest files are ranked, for a limited time.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,16 +24,17 @@ use super::originals::{
 use crate::image::original_list::ListedOriginal;
 use crate::{interrupt, output};
 
-/// How many files are ranked before each request, the newest first. The short first round finds a recent
-/// original soon. The sum bounds the memory, at about 180 kB for each file.
+/// How many files are ranked before each request, the newest first. The short first round finds a
+/// recent original soon. The sum bounds the memory, at about 180 kB for each file.
 const ROUND_LENGTHS: [usize; 2] = [30, 470];
-/// Once somebody is named, the rest of the image is searched only among at most this many files. That rest
-/// is usually a web page, and seldom another copy.
+/// Once somebody is named, the rest of the image is searched only among at most this many files.
+/// That rest is usually a web page, and seldom another copy.
 const FURTHER_SEARCH_FILES_MAX: usize = 30;
-/// No further file is ranked after this time. With the requests before and after it, the trace of a phone's
-/// photo stays within a minute on two cores.
+/// No further file is ranked after this time. With the requests before and after it, the trace of a
+/// phone's photo stays within a minute on two cores.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(25);
-/// The most originals without a watermark that one request adds. Each can take the node a few seconds.
+/// The most originals without a watermark that one request adds. Each can take the node a few
+/// seconds.
 const LIKELY_MAX: usize = 5;
 
 /// The listed originals, and the nodes that may get them.
@@ -48,7 +49,8 @@ pub struct Remembered {
 
 struct RememberedFile {
     listed: ListedOriginal,
-    /// It is set when an image first needs this file. `None` if the file is not an original of this ledger.
+    /// It is set when an image first needs this file. `None` if the file is not an original of this
+    /// ledger.
     original: OnceLock<Option<Original>>,
 }
 
@@ -137,7 +139,8 @@ impl<'a> Search<'a, '_> {
         Ok(None)
     }
 
-    /// Returns true if `count` other originals could add enough to the result to be worth their time.
+    /// Returns true if `count` other originals could add enough to the result to be worth their
+    /// time.
     fn is_worth_searching(&self, count: usize) -> bool {
         let response = &self.best.response;
         !response.explained && (count <= FURTHER_SEARCH_FILES_MAX || !response.is_traced())
@@ -205,8 +208,8 @@ impl<'a> Search<'a, '_> {
         Ok(unranked_count + unsent_count)
     }
 
-    /// Traces the image with `originals`, and with those whose watermark was found before. Keeps the
-    /// result if the image shows one of `originals`.
+    /// Traces the image with `originals`, and with those whose watermark was found before. Keeps
+    /// the result if the image shows one of `originals`.
     fn try_originals(&mut self, originals: Vec<&'a Original>) -> Result<()> {
         if originals.is_empty() {
             return Ok(());

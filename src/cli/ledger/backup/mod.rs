@@ -1,4 +1,5 @@
-//! `stegcluster backup`: creates, verifies and restores backups. Each subcommand has its own module.
+//! `stegcluster backup`: creates, verifies and restores backups. Each subcommand has its own
+//! module.
 
 mod create;
 mod restore;

@@ -37,9 +37,9 @@ pub struct RestoreArgs {
     /// The file that `backup create` wrote; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to
-    /// decrypt the watermark keys, unless this cluster has the same secret, or `backup create` saved it
-    /// beside the file
+    /// The secret that the backup was made with (a cluster.secret, or the file that `serve` was
+    /// given). Needed to decrypt the watermark keys, unless this cluster has the same secret, or
+    /// `backup create` saved it beside the file
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Restore the rest even if the secret or a key is lost, or if two records claim one copy. The

@@ -32,8 +32,8 @@ pub struct VerifyArgs {
     /// Backup files, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also check that the file includes this head. The head from `backup create` covers records and keys,
-    /// a `ledger_head` from `status --json` only records
+    /// Also check that the file includes this head. The head from `backup create` covers records
+    /// and keys, a `ledger_head` from `status --json` only records
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys
@@ -133,7 +133,8 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     })
 }
 
-/// Checks that the backup has the keys that `head` covers. Returns a line that says what was proved.
+/// Checks that the backup has the keys that `head` covers. Returns a line that says what was
+/// proved.
 fn check_head_keys(
     head: &SavedHead,
     header: &BackupHeader,

@@ -15,7 +15,8 @@ use crate::run::check_final_state;
 use crate::scenarios::{ensure, with_cluster};
 
 /// Real time, because a node that waited for the output would stop the simulated clock too.
-/// Only a failing test waits this long. A passing one may be slow, because it gets only idle CPU time.
+/// Only a failing test waits this long. A passing one may be slow, because it gets only idle CPU
+/// time.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Blocks until the sender of `release` is dropped, or for [`BLOCK_TIMEOUT`].

@@ -1,4 +1,5 @@
-//! Tests cluster bootstrap. It requires all configured nodes, so that a second cluster can never form.
+//! Tests cluster bootstrap. It requires all configured nodes, so that a second cluster can never
+//! form.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -152,8 +153,8 @@ fn founders_elect_a_leader_if_the_first_candidate_is_lost_after_their_votes() {
     });
 }
 
-/// Gives the first founder `fault` at each step of a formation: one run for each delay of a packet, until
-/// the cluster commits before the fault.
+/// Gives the first founder `fault` at each step of a formation: one run for each delay of a packet,
+/// until the cluster commits before the fault.
 fn interrupt_each_step(fault: fn(usize) -> Fault) {
     const DELAY_MS: u64 = 10;
     const STEPS_MAX: u64 = 200;

@@ -144,8 +144,8 @@ impl Fault {
         }
     }
 
-    /// Returns true if the cluster must recover fully before it loses a disk. After a move, one disk
-    /// may be at the only address that the other nodes know.
+    /// Returns true if the cluster must recover fully before it loses a disk. After a move, one
+    /// disk may be at the only address that the other nodes know.
     pub fn needs_recovery(&self) -> bool {
         matches!(
             self,
@@ -332,8 +332,8 @@ impl Fault {
     }
 }
 
-/// Gives the hosts `moved` these addresses. A node that restarts later knows the addresses from just
-/// before, as a real one has saved them.
+/// Gives the hosts `moved` these addresses. A node that restarts later knows the addresses from
+/// just before, as a real one has saved them.
 fn move_hosts(cluster: &Cluster, moved: &[usize], addresses: Vec<IpAddr>) {
     cluster.hosts.iter().for_each(|host| host.update_addresses());
     for (host, address) in moved.iter().zip(addresses) {

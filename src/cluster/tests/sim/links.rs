@@ -105,8 +105,8 @@ fn cluster_forms_on_a_slow_link() {
     }
 }
 
-/// Four round trips pass until the first commit: see "Election" in docs/architecture.md. The response
-/// to a follower's write takes half of one more.
+/// Four round trips pass until the first commit: see "Election" in docs/architecture.md. The
+/// response to a follower's write takes half of one more.
 #[test]
 fn waiting_writes_commit_four_round_trips_after_a_crash() {
     const ROUND_TRIP_MS: u64 = 300;

@@ -161,8 +161,8 @@ fn a_second_cluster_is_caught() {
     assert_caught_in_scenario(Bug::FormByMajority, &["two clusters"], start_two_majorities_in_turn);
 }
 
-/// Cuts the link between the two followers, and checks what the cluster then claims to survive. Random
-/// schedules rarely keep such a fault for long enough.
+/// Cuts the link between the two followers, and checks what the cluster then claims to survive.
+/// Random schedules rarely keep such a fault for long enough.
 async fn separate_the_followers(_seed: u64) -> (Arc<Cluster>, Duration) {
     let cluster = Arc::new(Cluster::new(&[None; 3], SnapshotConfig::default()));
     cluster.hosts.iter().for_each(|host| host.start());

@@ -263,8 +263,8 @@ impl Schedule {
         Episode { faults, duration, reaction }
     }
 
-    /// Lets some members move. Nodes use no broadcast, so one member that stays in the cluster must be
-    /// at an address that the others know.
+    /// Lets some members move. Nodes use no broadcast, so one member that stays in the cluster must
+    /// be at an address that the others know.
     fn moving(&mut self, leader: usize, has_removal: bool) -> Fault {
         let first = self.victim(leader);
         let mut moved = vec![first];

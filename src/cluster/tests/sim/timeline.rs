@@ -53,7 +53,8 @@ fn has_applied_after(host: &Host, term: Term) -> bool {
     applied().is_some_and(|entry| entry.term > term.0)
 }
 
-/// Samples all nodes until the old leader has caught up, and ends `fault` a while after the first commit.
+/// Samples all nodes until the old leader has caught up, and ends `fault` a while after the first
+/// commit.
 async fn watch(
     cluster: &Cluster,
     fault: &Fault,

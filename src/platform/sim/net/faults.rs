@@ -95,8 +95,8 @@ pub fn drop_large(from: IpAddr, to: IpAddr, drops: bool) {
     }
 }
 
-/// Silently drops all further segments of the open connections of `host`, as a firewall does that has
-/// forgotten them. New connections work.
+/// Silently drops all further segments of the open connections of `host`, as a firewall does that
+/// has forgotten them. New connections work.
 pub fn forget_connections(host: IpAddr) {
     for pipe in with(|net| net.live_pipes()) {
         let mut pipe = pipe.lock();

@@ -60,8 +60,8 @@ static FILES: LazyLock<Vec<Asset>> =
 /// The name under which the reader is saved.
 pub const READER_NAME: &str = "stegcluster-reader.html";
 
-/// The web page that extracts secrets in a browser. It needs another toolchain, so only the optimised builds
-/// of the Makefile have it.
+/// The web page that extracts secrets in a browser. It needs another toolchain, so only the
+/// optimised builds of the Makefile have it.
 static READER: Option<Asset> = include!(concat!(env!("OUT_DIR"), "/page/reader.rs"));
 static READER_TAG: LazyLock<String> = LazyLock::new(|| etag(READER.as_slice()));
 

@@ -1,5 +1,6 @@
 //! Turns one stopped node into a new cluster, after a permanent loss of quorum.
-//! Begin with [`SurvivingNode`]. For a node that has lost its last writes, see [`accept_corruption`].
+//! Begin with [`SurvivingNode`]. For a node that has lost its last writes, see
+//! [`accept_corruption`].
 //!
 //! The node gets a new cluster UUID. If lost nodes come back, they belong to another cluster: they
 //! cannot vote in the new one, and get no messages from it.

@@ -1,5 +1,5 @@
-//! This node's view of the cluster status. The peer checks bring the status of the members, and this module
-//! polls the other nodes. Begin with [`StatusPublisher::publish`].
+//! This node's view of the cluster status. The peer checks bring the status of the members, and
+//! this module polls the other nodes. Begin with [`StatusPublisher::publish`].
 
 mod report;
 
@@ -108,7 +108,8 @@ impl StatusPublisher {
         (self.published.subscribe(), self.replica.statuses.readers.clone())
     }
 
-    /// Adds the replica's routes, and those that serve this node's status and receive a peer's final status.
+    /// Adds the replica's routes, and those that serve this node's status and receive a peer's
+    /// final status.
     pub fn mount(&self, routes: &mut Routes) {
         let publisher = self.clone();
         self.replica.mount(routes, move || publisher.own_status());
@@ -191,8 +192,8 @@ impl StatusPublisher {
         }
     }
 
-    /// Polls the peers whose status no peer check brings: those that are no members yet, and those whose
-    /// checks fail. The response, or the error, says what is wrong.
+    /// Polls the peers whose status no peer check brings: those that are no members yet, and those
+    /// whose checks fail. The response, or the error, says what is wrong.
     async fn poll_unchecked_peers(&self) {
         let Replica { consensus, links, statuses, views, .. } = &self.replica;
         let mut activations = statuses.readers.subscribe();

@@ -26,10 +26,12 @@ use crate::node::{links, machine, non_members};
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
 /// A lagging voter is `not replicating` once it has made no progress for this long. On a link of
-/// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node asks for a status every 4 s.
+/// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node asks for a status
+/// every 4 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The subjects of the warnings that may keep a node from working with others, the most telling first.
+/// The subjects of the warnings that may keep a node from working with others, the most telling
+/// first.
 const OBSTACLES: [(&str, ObstacleKind); 7] = [
     (DIVERGED_WARNING, ObstacleKind::Known),
     (LOST_ADDRESS_WARNING, ObstacleKind::Known),
@@ -40,8 +42,8 @@ const OBSTACLES: [(&str, ObstacleKind); 7] = [
     (non_members::UNLISTED_WARNING, ObstacleKind::Waiting),
 ];
 
-/// The furthest point that a lagging voter has reached, and when. So a snapshot that fails again and
-/// again is no progress.
+/// The furthest point that a lagging voter has reached, and when. So a snapshot that fails again
+/// and again is no progress.
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
     applied: u64,
@@ -142,7 +144,8 @@ impl StatusPublisher {
     }
 
     /// Builds the cluster status. The leader and the voters come from this node's Raft view.
-    /// `lagging` remembers, between calls, the voters that respond and that the leader does not count.
+    /// `lagging` remembers, between calls, the voters that respond and that the leader does not
+    /// count.
     pub(super) fn cluster_status(
         &self,
         own: NodeStatus,

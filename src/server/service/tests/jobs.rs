@@ -1,8 +1,8 @@
 //! Lists the jobs that the service runs on the codec threads, and tests what limits each.
 //!
 //! The scheduler cannot kill a thread. It stops a job only at a checkpoint, so all work between two
-//! checkpoints must have a bounded input. The libraries that decode and encode a PNG, a JPEG or a WebP
-//! have no checkpoints. Their time is linear in the pixels, which the job's memory limits.
+//! checkpoints must have a bounded input. The libraries that decode and encode a PNG, a JPEG or a
+//! WebP have no checkpoints. Their time is linear in the pixels, which the job's memory limits.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,8 +21,8 @@ use stegcluster_watermark::{
 };
 
 enum Limit {
-    /// This work of the job reaches a checkpoint. Decoding has one, so a job with long loops of its own
-    /// decodes [`uncancelled`].
+    /// This work of the job reaches a checkpoint. Decoding has one, so a job with long loops of its
+    /// own decodes [`uncancelled`].
     Checkpoint(fn()),
     /// The job has no checkpoint. This function asserts that it rejects a large input.
     BoundedInput(fn()),
@@ -157,8 +157,8 @@ fn dataset() {
     assert!(synthetic::dataset(u8::MAX).is_none());
 }
 
-/// A child process with a CPU limit reads the headers of all formats but PNG and JPEG. Of those two,
-/// only a JPEG's scans and tables cost more than their bytes.
+/// A child process with a CPU limit reads the headers of all formats but PNG and JPEG. Of those
+/// two, only a JPEG's scans and tables cost more than their bytes.
 fn header() {
     let jpeg = include_bytes!("../../../../fuzz/seeds/decode/rgb.jpg");
     let last_scan = jpeg.windows(2).rposition(|marker| marker == b"\xff\xda").unwrap();

@@ -74,7 +74,8 @@ pub(crate) fn precover_costs(plane: &DctPlane, unquantised: &[i16]) -> CostMap {
     costs_in(plane, unquantised, [1.0 / f32::from(UNQUANTISED_SCALE); 64])
 }
 
-/// Returns the costs of changing `plane`, in the image whose coefficients are `values` times `steps`.
+/// Returns the costs of changing `plane`, in the image whose coefficients are `values` times
+/// `steps`.
 fn costs_in(plane: &DctPlane, values: &[i16], steps: [f32; 64]) -> CostMap {
     let mut costs = vec![0; plane.values.len() / 64 * MODES.len()];
     Arch::new().dispatch(UniwardKernel { plane, values, steps, costs: &mut costs });

@@ -50,9 +50,11 @@ pub(crate) enum SearchEffort {
     Fast,
     /// For payloads that should stay undetected.
     Thorough,
-    /// Like `Thorough`, but changes no carrier with [`BLANK_COST`] if the payload fits without them.
+    /// Like `Thorough`, but changes no carrier with [`BLANK_COST`] if the payload fits without
+    /// them.
     SparingBlanks,
-    /// Finds the cheapest changes that the code allows, also if costs differ by orders of magnitude.
+    /// Finds the cheapest changes that the code allows, also if costs differ by orders of
+    /// magnitude.
     Exact,
 }
 

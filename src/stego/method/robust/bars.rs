@@ -15,7 +15,8 @@ use crate::limits::ROBUST_SIDE_PIXELS_MIN;
 
 /// A line of a bar deviates from its own mean by less than this many grey levels, on average.
 const DEVIATION_MAX: f32 = 0.3;
-/// The means of two lines of a bar differ by less than this many grey levels. A bar may be a gradient.
+/// The means of two lines of a bar differ by less than this many grey levels. A bar may be a
+/// gradient.
 const GRADIENT_MAX: f32 = 2.5;
 /// An edge rings for at most this many lines: two JPEG blocks, after two compressions.
 const RINGING_LINES: usize = 18;
@@ -50,8 +51,8 @@ impl Area {
     }
 }
 
-/// Returns where a photo may be in an 8-bit grey image, the likeliest area first. The whole image is
-/// not among them, so an image without bars has none.
+/// Returns where a photo may be in an 8-bit grey image, the likeliest area first. The whole image
+/// is not among them, so an image without bars has none.
 pub(super) fn candidates(grey: &Image) -> Vec<Area> {
     let whole = Area::whole(grey);
     let rows = Lines::rows(grey).spans();
@@ -126,7 +127,8 @@ impl Lines {
     }
 
     /// Measures each column within `rows`. If the first and the last column are alike, they are a
-    /// background, and each sample counts by its distance from that. So a vertical gradient is plain too.
+    /// background, and each sample counts by its distance from that. So a vertical gradient is
+    /// plain too.
     fn columns(grey: &Image, rows: Range<usize>) -> Self {
         let last = grey.shape.width as usize - 1;
         let difference = |y| f32::from(grey.row(y)[0].abs_diff(grey.row(y)[last]));
@@ -197,8 +199,8 @@ impl Lines {
         start..end
     }
 
-    /// Returns the photo's first line in `inwards`. There, the difference from the line `bar` rises most.
-    /// Returns `None` if `bar` looks like a part of the photo.
+    /// Returns the photo's first line in `inwards`. There, the difference from the line `bar` rises
+    /// most. Returns `None` if `bar` looks like a part of the photo.
     fn edge(&self, bar: usize, inwards: impl Iterator<Item = usize>) -> Option<usize> {
         let difference =
             |line: usize| (self.means[line] - self.means[bar]).hypot(self.deviations[line]);

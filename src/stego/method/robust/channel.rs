@@ -1,8 +1,8 @@
 //! Simulates what messengers do to an image, on a plane of half the frame's width and height.
 //!
 //! The model is the worst case that a robust secret must survive: WebP at quality 75, twice, the
-//! second time at 1,080 pixels. JPEG at quality 60 has less than half of that noise. A block of 4 x 4
-//! samples here has the low frequencies of a block of 8 x 8 pixels.
+//! second time at 1,080 pixels. JPEG at quality 60 has less than half of that noise. A block of 4 x
+//! 4 samples here has the low frequencies of a block of 8 x 8 pixels.
 
 use stegcluster_imaging::simd::{round_to_i32, vectorised};
 

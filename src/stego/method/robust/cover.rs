@@ -1,8 +1,8 @@
 //! The JPEG to which a robust embed adds its change. Begin with [`RobustCover::open`].
 //!
 //! A JPEG cover keeps its coefficients, so that no second compression costs quality. Any other
-//! cover is compressed first. So is one that must be converted to sRGB: many services do that, and it
-//! would change the luma.
+//! cover is compressed first. So is one that must be converted to sRGB: many services do that, and
+//! it would change the luma.
 
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::{Image, ImageFile};
@@ -24,13 +24,14 @@ use crate::precover::Conversion;
 /// Larger quantisation steps for the lowest frequencies (below quality 80) would round much of the
 /// change away. Such a JPEG is compressed again.
 const LOW_STEP_MAX: u16 = 6;
-/// The quality for a lossy cover. A messenger compresses the result again, so its size matters little.
+/// The quality for a lossy cover. A messenger compresses the result again, so its size matters
+/// little.
 const LOSSY_QUALITY: u8 = 95;
 /// A lossless cover also keeps the resolution of its colours.
 const LOSSLESS_ENCODER: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality: 97 };
 
-/// The JPEG that gets the change. It is parsed for each use, because its coefficients and its pixels
-/// together would not fit a small node.
+/// The JPEG that gets the change. It is parsed for each use, because its coefficients and its
+/// pixels together would not fit a small node.
 enum Source<'a> {
     Original { file: &'a [u8], has_stray_data: bool },
     Converted { file: Vec<u8>, conversion: Conversion },

@@ -8,8 +8,8 @@ use super::spectrum::{self, Dct, fast_length, frame_size};
 
 /// The shares of red, green and blue in the luma (ITU-R BT.601).
 const LUMA_WEIGHTS: [f32; 3] = [0.299, 0.587, 0.114];
-/// The change's amplitude is in proportion to the activity plus a floor, up to a cap. Both are in grey
-/// levels, and approach each other as the occupancy rises.
+/// The change's amplitude is in proportion to the activity plus a floor, up to a cap. Both are in
+/// grey levels, and approach each other as the occupancy rises.
 const FLOOR_PER_OCCUPANCY: f32 = 1.35;
 const CAP_MAX: f32 = 4.5;
 const CAP_PER_OCCUPANCY: f32 = -2.0;
@@ -18,8 +18,8 @@ const OCCUPANCY_MIN: f32 = 0.5;
 /// A colour within this many levels of black or white gets less of the change, down to this share.
 const HEADROOM_LEVELS: f32 = 6.0;
 const CLIPPED_SHARE: f32 = 0.15;
-/// The largest mean square by which the reduced luma of a photo overshoots black and white, in squared
-/// grey levels. 20 photos had up to 0.3, and screenshots of text at least 40.
+/// The largest mean square by which the reduced luma of a photo overshoots black and white, in
+/// squared grey levels. 20 photos had up to 0.3, and screenshots of text at least 40.
 const OVERSHOOT_POWER_MAX: f32 = 1.0;
 /// Text has a high activity, but a change shows between its strokes. It masks no more than this.
 const TEXT_ACTIVITY_MAX: f32 = 3.0;
@@ -96,8 +96,8 @@ impl Host {
     /// Returns how much of the change's power each place of a plane of `size` should get. Texture
     /// masks a change, and also protects it from an encoder's dead zone. The mean is 1.
     ///
-    /// `occupancy` is the share of the band that the carriers take. The fewer coefficients are free,
-    /// the more it costs to spare the flat areas.
+    /// `occupancy` is the share of the band that the carriers take. The fewer coefficients are
+    /// free, the more it costs to spare the flat areas.
     pub fn mask(&self, size: Size, occupancy: f32, spread: Spread) -> Plane {
         if spread == Spread::Even {
             return Plane::from_fn(size, |_, _| 1.0);

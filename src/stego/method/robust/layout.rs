@@ -104,8 +104,8 @@ pub(super) struct Section {
 }
 
 impl Section {
-    /// Returns the section of the head. Its carriers are symmetric about the diagonal. So a new head
-    /// overwrites an old one, even if the image was rotated in between.
+    /// Returns the section of the head. Its carriers are symmetric about the diagonal. So a new
+    /// head overwrites an old one, even if the image was rotated in between.
     pub fn head(master: &MasterKey) -> Self {
         let mut keystream = Keystream::new(&master.expand(b"robust head", b""));
         let ring = HEAD_RADIUS_MIN.pow(2)..HEAD_RADIUS_MAX.pow(2);

@@ -1,7 +1,8 @@
-//! An irregular repeat-accumulate code of rate 2/5 (Jin, Khandekar, McEliece 2000), with the degrees
-//! that DVB-S2 uses at this rate.
+//! An irregular repeat-accumulate code of rate 2/5 (Jin, Khandekar, McEliece 2000), with the
+//! degrees that DVB-S2 uses at this rate.
 //!
-//! Unlike the watermark's polar code, it exists for every length, so no carrier is wasted on padding.
+//! Unlike the watermark's polar code, it exists for every length, so no carrier is wasted on
+//! padding.
 
 use stegcluster_imaging::cancel::checkpoint;
 
@@ -64,8 +65,8 @@ impl Code {
         word
     }
 
-    /// Decodes one log-likelihood ratio per code bit, positive for 0, by layered belief propagation.
-    /// It works on the ratios themselves, which needs no logarithm.
+    /// Decodes one log-likelihood ratio per code bit, positive for 0, by layered belief
+    /// propagation. It works on the ratios themselves, which needs no logarithm.
     pub fn decode(&self, llrs: &[f32]) -> Decoded {
         const DEGREE: usize = CHECK_INPUTS + 2;
         let mut ratios: Vec<f64> = llrs.iter().map(|&llr| f64::from(llr).exp()).collect();
@@ -100,7 +101,8 @@ impl Code {
     }
 }
 
-/// Replaces the `messages` of one parity check to its `bits`, and updates their likelihood `ratios`.
+/// Replaces the `messages` of one parity check to its `bits`, and updates their likelihood
+/// `ratios`.
 #[inline]
 fn update_check<const N: usize>(bits: [usize; N], messages: &mut [f64; N], ratios: &mut [f64]) {
     let mut beliefs = [0.0; N];

@@ -1,7 +1,7 @@
 //! Sends an image through a real scaler and a real encoder. Begin with [`Route::send`].
 //!
-//! Both ring around sharp edges. Beside white or black, half of that ringing is clipped, which shifts
-//! the low frequencies. The model in `channel` is faster, but too coarse to show this.
+//! Both ring around sharp edges. Beside white or black, half of that ringing is clipped, which
+//! shifts the low frequencies. The model in `channel` is faster, but too coarse to show this.
 
 use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};

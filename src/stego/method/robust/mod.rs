@@ -1,9 +1,10 @@
-//! Embeds a small secret so that it survives scaling and recompression. Begin with [`embed_robust`].
+//! Embeds a small secret so that it survives scaling and recompression. Begin with
+//! [`embed_robust`].
 //!
 //! The payload is in the low frequencies of the DCT of the whole image, which do not depend on the
-//! image's size. `layout` and `ldpc` are the format, `writer` finds the change, and `reader` reads it.
-//! `bars` finds the photo in a story or a screenshot.
-//! Unlike the other methods, this one is easy to detect.
+//! image's size. `layout` and `ldpc` are the format, `writer` finds the change, and `reader` reads
+//! it. `bars` finds the photo in a story or a screenshot. Unlike the other methods, this one is
+//! easy to detect.
 
 mod bars;
 mod channel;
@@ -46,8 +47,8 @@ const VISIBLE_POWER: f32 = 0.75;
 const LOAD_TOLERANCE: f32 = 1.05;
 /// How often the file is written. Rounding and clipping may take more of the change than planned.
 const ATTEMPTS: usize = 5;
-/// [`robust_capacity`] keeps this share of each limit, because the passphrase and the secret vary the
-/// result.
+/// [`robust_capacity`] keeps this share of each limit, because the passphrase and the secret vary
+/// the result.
 const CAPACITY_MARGIN: f32 = 0.8;
 /// Real encoders need about this many times the planned power in text.
 const TEXT_POWER_FACTOR: f32 = 3.0;
@@ -123,7 +124,8 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
     }))
 }
 
-/// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this passphrase.
+/// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this
+/// passphrase.
 fn has_ordinary_secret(params: &EmbedParams<'_>) -> bool {
     let file = params.cover.bytes;
     let opens = |passphrase| {
@@ -195,7 +197,8 @@ fn write_with(
 }
 
 /// Returns how large a robust secret in this cover may be. It plans several embeds, and so takes
-/// about as long as two real ones. For text on white or black it also writes and checks two or more.
+/// about as long as two real ones. For text on white or black it also writes and checks two or
+/// more.
 ///
 /// # Errors
 /// If the cover is unreadable, or too long for a JPEG.
@@ -215,9 +218,11 @@ pub fn robust_capacity(source: ImageFile<'_>) -> Result<RobustCapacity> {
     Ok(RobustCapacity { capacity_bytes, invisible_bytes })
 }
 
-/// Returns the capacity of a cover with clipped edges. Plans estimate it, and real embeds confirm it.
+/// Returns the capacity of a cover with clipped edges. Plans estimate it, and real embeds confirm
+/// it.
 fn text_capacity(cover: &RobustCover<'_>, bytes_max: usize) -> Result<u64> {
-    // A short code tolerates less of the noise around text, so it may fail where a long one does not.
+    // A short code tolerates less of the noise around text, so it may fail where a long one does
+    // not.
     if Trial::new(cover, 0, Rigour::Write)?.change.is_none() {
         return Ok(0);
     }

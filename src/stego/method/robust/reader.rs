@@ -1,7 +1,8 @@
 //! Reads a robust payload from a frame. Begin with [`read`].
 //!
-//! The pilots reveal the image's orientation and the quantisation step. An [`Equaliser`] then undoes
-//! what scalers and colour conversions did, with more known bits after each stage of decoding.
+//! The pilots reveal the image's orientation and the quantisation step. An [`Equaliser`] then
+//! undoes what scalers and colour conversions did, with more known bits after each stage of
+//! decoding.
 
 use std::f32::consts::TAU;
 
@@ -27,8 +28,8 @@ const STEP_RATIO: f32 = 1.015;
 const SCORE_MIN: f32 = 4.5;
 /// A coefficient of this many steps has half the weight: small distortions shift it the most.
 const LARGE_STEPS: f32 = 6.0;
-/// Turns the cosine of a carrier's phase into a log-likelihood ratio, at the noise at which decoding
-/// begins to fail. Less noise needs no exact ratios.
+/// Turns the cosine of a carrier's phase into a log-likelihood ratio, at the noise at which
+/// decoding begins to fail. Less noise needs no exact ratios.
 const LLR_PER_COSINE: f32 = 2.9;
 /// How often the body is decoded. A failed attempt still improves the equaliser.
 const BODY_ATTEMPTS: usize = 3;

@@ -16,8 +16,8 @@ const UNIT_SIDE: f64 = 1024.0;
 /// The long side to which a messenger may scale an image, in pixels.
 pub(super) const FRAME_SIDE: usize = 1080;
 
-/// Returns the size of an image's *frame*: about its size after a messenger. All work is done in the
-/// frame, so its cost does not grow with the image.
+/// Returns the size of an image's *frame*: about its size after a messenger. All work is done in
+/// the frame, so its cost does not grow with the image.
 pub(super) fn frame_size(image: Size) -> Size {
     let long_side = image.width.max(image.height).max(FRAME_SIDE);
     image.map(|side| 2 * fast_length((side * FRAME_SIDE).div_ceil(2 * long_side)))

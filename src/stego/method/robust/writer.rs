@@ -40,9 +40,9 @@ const BAND_BASE: f32 = 4000.0;
 const BAND_PER_CARRIER: f32 = 1.2;
 const BAND_MIN: f32 = 20_000.0;
 
-/// The variance of the phases that the simulated channel may cause, in squared radians. It is divided
-/// by `1 + SHORT_CODE_PENALTY / sqrt(bytes)`. With 1 KB, libwebp then caused 1.0 to 1.3, and decoding
-/// fails from about 1.35.
+/// The variance of the phases that the simulated channel may cause, in squared radians. It is
+/// divided by `1 + SHORT_CODE_PENALTY / sqrt(bytes)`. With 1 KB, libwebp then caused 1.0 to 1.3,
+/// and decoding fails from about 1.35.
 const VARIANCE_MAX: f32 = 1.69;
 const SHORT_CODE_PENALTY: f32 = 6.0;
 /// The same for a real channel. It leaves a margin for other scalers and encoders.
@@ -51,12 +51,14 @@ const REAL_SHORT_CODE_PENALTY: f32 = 3.0;
 /// A stronger change aims at this load.
 const RETRY_LOAD: f32 = 0.9;
 
-/// How often the lattice points are chosen again, and the solver's iterations before and in each round.
+/// How often the lattice points are chosen again, and the solver's iterations before and in each
+/// round.
 const ROUNDS: usize = 4;
 const FIRST_ITERATIONS: usize = 6;
 const LATER_ITERATIONS: usize = 3;
-/// If clipping takes more than this share of a change's power, the writer makes up for it in further
-/// rounds. What one round leaves grows with the step, and is more than a short code tolerates.
+/// If clipping takes more than this share of a change's power, the writer makes up for it in
+/// further rounds. What one round leaves grows with the step, and is more than a short code
+/// tolerates.
 const CLIPPED_POWER_SHARE: f32 = 0.1;
 const CLIPPING_ROUNDS: usize = 3;
 /// A carrier gets the next lattice point if its force exceeds this part of that of a whole step.
@@ -193,12 +195,13 @@ impl<'a> Writer<'a> {
         best
     }
 
-    /// Returns a change with a larger step than `weak`, which turned out to have `load`. Its power is
-    /// at most about `power_max`. Returns `None` if no step is left.
+    /// Returns a change with a larger step than `weak`, which turned out to have `load`. Its power
+    /// is at most about `power_max`. Returns `None` if no step is left.
     pub fn strengthen(&self, weak: &Change, load: f32, power_max: f32) -> Option<Change> {
         /// A smaller factor is not worth an attempt.
         const FACTOR_MIN: f32 = 1.02;
-        // The load falls with a power of the step between 1 and 2. Square roots are exact on every CPU.
+        // The load falls with a power of the step between 1 and 2. Square roots are exact on every
+        // CPU.
         let excess = load.max(1.0) / RETRY_LOAD;
         let wanted = (excess * excess.sqrt()).sqrt();
         let allowed = (power_max / weak.power).sqrt() / FACTOR_MIN;
@@ -212,8 +215,8 @@ impl<'a> Writer<'a> {
         variance(agreement) / self.real_variance_max
     }
 
-    /// Returns the noise that the simulated channel leaves on the carriers of `sent`, relative to the
-    /// most that a reader tolerates.
+    /// Returns the noise that the simulated channel leaves on the carriers of `sent`, relative to
+    /// the most that a reader tolerates.
     pub fn load(&self, sent: &Plane, step: f32) -> f32 {
         let coefficients = self.coefficients(&channel::recompress_twice(sent));
         let cosines =
@@ -239,8 +242,8 @@ impl<'a> Writer<'a> {
             if round + 1 == ROUNDS {
                 offsets = self.offsets(&solution, &self.host.dct.inverse(&solution.spectrum));
             }
-            // The mask couples the carriers, so the nearest lattice point is not always the cheapest
-            // (vector perturbation). Switching all at once would overshoot.
+            // The mask couples the carriers, so the nearest lattice point is not always the
+            // cheapest (vector perturbation). Switching all at once would overshoot.
             let limit = step * self.solver.stiffness * SWITCH_FORCE;
             let movable = targets.iter_mut().zip(&solution.forces).skip(self.erasure.len());
             for (target, force) in movable.skip(round % 2).step_by(2) {
@@ -288,8 +291,8 @@ fn variance(agreement: f32) -> f32 {
     (-2.0 * f64::from(agreement.max(0.01)).ln()) as f32
 }
 
-/// Minimises `sum(change^2 / mask) + sum(error^2) / COMPLIANCE` by conjugate gradients. The errors are
-/// what the carriers lack of their targets. With a flat mask, this is distortion compensation.
+/// Minimises `sum(change^2 / mask) + sum(error^2) / COMPLIANCE` by conjugate gradients. The errors
+/// are what the carriers lack of their targets. With a flat mask, this is distortion compensation.
 struct Solver {
     mask: Plane,
     dct: Dct,

@@ -123,8 +123,8 @@ pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homograph
     select(&fits(original, suspect), original.size, suspect.size)
 }
 
-/// Returns the evidence for the best position of the original in the suspect, or 0 if there is none.
-/// A match that agrees with it adds up to 2.2.
+/// Returns the evidence for the best position of the original in the suspect, or 0 if there is
+/// none. A match that agrees with it adds up to 2.2.
 pub(crate) fn best_score(original: &Features, suspect: &Features) -> f64 {
     fits(original, suspect).first().map_or(0.0, |best| best.score)
 }

@@ -24,8 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Number of concurrent writes that produce a large append message.
 const BURST: usize = 8;
 
-/// Returns false for the faults whose effect the nodes cannot predict: the probabilistic ones, and MTU
-/// black holes, which only a large message reveals.
+/// Returns false for the faults whose effect the nodes cannot predict: the probabilistic ones, and
+/// MTU black holes, which only a large message reveals.
 pub fn is_steady(fault: &Fault) -> bool {
     !matches!(
         fault,

@@ -67,6 +67,8 @@ type IdlePool = BTreeMap<PoolKey, LanePool>;
 /// A request may keep a lane's only connection for this long, before the lane counts as
 /// unconnected.
 const BUSY_MAX: Duration = Duration::from_secs(1);
+/// A new connection takes one round trip for TCP, and one for the handshake.
+const DIAL_ROUND_TRIPS: u32 = 2;
 /// A connection that is not needed in reserve is closed once it has been idle for this long.
 /// Tuned on the drill, on the simulated hotspot.
 const SURPLUS_IDLE_MAX: Duration = Duration::from_millis(500);
@@ -594,12 +596,11 @@ impl Link {
         let now = clock::now();
         let previous = self.links.idle.lock().entry(key.clone()).or_default().used_at.replace(now);
         let dial = async {
-            // A recent request returns its connection sooner than a new one opens, in two round
-            // trips.
-            let round_trip = self.links.round_trip(&self.addr).unwrap_or_default().smoothed;
+            // A recent request returns its connection sooner than a new one opens.
+            let dial_time = self.links.usual_round_trip(&self.addr) * DIAL_ROUND_TRIPS;
             let may_wait = matches!(self.lane, Lane::Service | Lane::Background);
-            if may_wait && previous.is_some_and(|at| now - at < round_trip * 2) {
-                tokio::time::sleep(round_trip * 2).await;
+            if may_wait && previous.is_some_and(|at| now - at < dial_time) {
+                tokio::time::sleep(dial_time).await;
             }
             self.dial(key.clone(), is_reusable).await
         };

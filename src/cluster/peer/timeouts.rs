@@ -23,10 +23,14 @@ impl LinkPool {
         self.round_trips.lock().get(addr)?.estimator.estimate(clock::now())
     }
 
-    /// Returns half of the usual round trip to the Raft address `addr`, or zero if nothing was
-    /// measured yet.
+    /// Returns the smoothed round trip to the Raft address `addr`, or zero if nothing was measured.
+    pub(super) fn usual_round_trip(&self, addr: &str) -> Duration {
+        self.round_trip(addr).unwrap_or_default().smoothed
+    }
+
+    /// Returns half of the usual round trip to the Raft address `addr`, or zero if it is unknown.
     pub fn one_way_delay(&self, addr: &str) -> Duration {
-        self.round_trip(addr).unwrap_or_default().smoothed / 2
+        self.usual_round_trip(addr) / 2
     }
 
     /// Returns the RTO of the slowest link.
@@ -114,7 +118,7 @@ impl Link {
         let first = self.rt().spawn("hedged", async move {
             link.until_stop(link.call_encoded(path, first_json, timeout)).await
         });
-        let round_trip = self.links.round_trip(self.addr()).unwrap_or_default().smoothed;
+        let round_trip = self.links.usual_round_trip(self.addr());
         let hedge = async {
             tokio::time::sleep(round_trip.mul_f64(HEDGE_ROUND_TRIPS).max(HEDGE_DELAY_MIN)).await;
             self.on_lane(Lane::Background).call_encoded(path, json, timeout).await

@@ -102,7 +102,7 @@ impl Diagnosis<'_> {
                 counted(*others, "more warning")
             ),
             Self::MixedVersions(versions) => format!(
-                "The nodes run different versions: {}. Upgrade one after the other, and the leader last",
+                "The nodes run different versions: {}. See \"Upgrade\" in operate.md",
                 versions.join(", ")
             ),
             Self::Invited(node) => format!(

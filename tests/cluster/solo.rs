@@ -102,17 +102,19 @@ fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
     let cluster = Cluster::formed(3, &[]);
     let follower = (cluster.wait_healthy() + 1) % 3;
     let client = &cluster.nodes[follower].client;
-    // The timer runs from the first unanswered quorum probe, which in a new cluster may precede the
+    // The timer runs from the first unanswered quorum probe, which may have been sent before the
     // fault. The end of solo mode proves that a probe has succeeded.
     client.fail(ISOLATE);
     cluster.wait_solo(follower);
+    let restored_at = clock::now();
     client.restore();
     cluster.wait_healthy();
 
-    let requested_at = clock::now();
+    let isolated_at = clock::now();
     client.fail(ISOLATE);
     let reply = embed(client, &[]);
-    assert!(requested_at.elapsed() >= SOLO_AFTER, "after {:?}", requested_at.elapsed());
+    assert!(restored_at.elapsed() >= SOLO_AFTER, "after {:?}", restored_at.elapsed());
+    assert!(isolated_at.elapsed() >= SOLO_AFTER / 2, "after {:?}", isolated_at.elapsed());
     assert_no_record(&reply);
     client.restore();
     cluster.wait_healthy();

@@ -1,7 +1,6 @@
 # Runs three nodes on one machine: docker compose -f packaging/docker/compose.yaml up
 # http://127.0.0.1:8081/ is the dashboard of n1; n2 and n3 use ports 8082 and 8083. To kill a node:
 # docker compose -f packaging/docker/compose.yaml kill n1
-# Run `kill-leader` in a follower's container: in the leader's, it would end with that container.
 # Version 1 of Compose rejects the next line. Delete it, and pass `--project-name stegcluster`.
 name: stegcluster
 

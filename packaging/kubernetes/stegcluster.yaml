@@ -1,4 +1,4 @@
-# Three nodes in Kubernetes. docs/cluster.md says how to create the image and the secret.
+# Three nodes in Kubernetes. docs/operate.md says how to create the image and the secret.
 apiVersion: v1
 kind: Service
 metadata:

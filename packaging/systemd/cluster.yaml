@@ -2,16 +2,16 @@
 #
 #   systemctl enable --now stegcluster@n1      # on the machine of n1
 #
-# `init` begins a ledger with a single node, on 127.0.0.1:8081. Delete that line after the first start, so
-# that lost data never begins a new ledger. For three machines, replace it by this list before the first start:
+# `init` begins a ledger with a single node, on 127.0.0.1:8081. Delete that line once the node has
+# started, so that lost data never begins a new ledger. For three machines, replace the line with
+# this list before the first start:
 #
 # nodes:
 #   n1: 10.0.0.1:8081
 #   n2: 10.0.0.2:8081
 #   n3: 10.0.0.3:8081
 #
-# docs/cluster.md in /usr/share/doc/stegcluster shows how to keep other machines out of the
-# cluster.
+# /usr/share/doc/stegcluster/docs/operate.md shows how to keep other machines out of the cluster.
 # stegcluster-serve(1) explains every setting.
 cluster: stegcluster
 init: true

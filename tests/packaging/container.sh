@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the container image from a static binary, and tests it alone and with compose.yaml.
-# `make test-container` runs this as root.
+# `make release` runs this as root.
 #
 #   tests/packaging/container.sh BINARY
 set -euo pipefail

@@ -17,6 +17,7 @@ has_property() { [ "$(property "$1" "$2")" = "$3" ]; }
 node_pid() { pgrep --parent "$(property "$1" MainPID)"; }
 has_other_pid() { node_pid "$1" | grep -vx "$2"; }
 is_healthy() { stegcluster status --json | jq -e '.health == "healthy"'; }
+runs_installed_binary() { cmp -s "/proc/$(node_pid "$1")/exe" /usr/bin/stegcluster; }
 has_stopped() { ! kill -0 "$1"; }
 
 # Checks that the kernel enforces the unit's restrictions on a node, and that its decoders can still
@@ -61,7 +62,7 @@ check_purged() {
   ! dpkg --status stegcluster >/dev/null 2>&1 || fail "dpkg still lists the package"
 }
 
-step "1/8 Install the new package, and start a node with its configuration"
+step "1/9 Install the new package, and start a node with its configuration"
 expect "process 1" "$(cat /proc/1/comm)" systemd
 expect "its Seccomp" "$(status_field 1 Seccomp)" 0
 package --install new.deb
@@ -74,13 +75,13 @@ systemctl enable --now stegcluster@n1
 await "n1 serves" stegcluster healthcheck
 expect "the owner of the data" "$(stat -c %U /var/lib/stegcluster/n1)" stegcluster
 
-step "2/8 Check the unit's hardening, and decode in the sandbox"
+step "2/9 Check the unit's hardening, and decode in the sandbox"
 check_hardening n1
 check_system_call_filter
 mark_copy press
 trace_copy press
 
-step "3/8 Kill the node, and then its supervisor"
+step "3/9 Kill the node, and then its supervisor"
 node=$(node_pid n1)
 kill -KILL "$node"
 await "the supervisor restarts the node" has_other_pid n1 "$node"
@@ -95,7 +96,7 @@ await "n1 serves" stegcluster healthcheck
 trace_copy press
 expect "restarts by systemd" "$(property n1 NRestarts)" 1
 
-step "4/8 Stop, start with a wrong configuration, and purge"
+step "4/9 Stop, start with a wrong configuration, and purge"
 systemctl stop stegcluster@n1
 expect "the result of stop" "$(property n1 Result)" success
 echo 'no_such_setting: 1' >>$config
@@ -105,7 +106,27 @@ expect "the exit code" "$(property n1 ExecMainStatus)" 2
 package --purge stegcluster
 check_purged
 
-step "5/8 Install version $(dpkg-deb --field old.deb Version), and start three nodes"
+step "5/9 Upgrade a single node with an unedited configuration, delete init, and lose the data"
+package --install old.deb
+systemctl enable --now stegcluster@n1
+await "n1 serves" stegcluster healthcheck
+mark_copy single
+package --install new.deb
+await "n1 serves" stegcluster healthcheck
+runs_installed_binary n1 || fail "n1 still runs the old binary"
+trace_copy single
+sed -i '/^init:/d' $config
+systemctl restart stegcluster@n1
+await "n1 serves" stegcluster healthcheck
+trace_copy single
+systemctl stop stegcluster@n1
+rm -r /var/lib/stegcluster/n1
+systemctl start stegcluster@n1
+await "systemd gives up" has_property n1 ActiveState failed
+expect "the exit code without a ledger" "$(property n1 ExecMainStatus)" 2
+package --purge stegcluster
+
+step "6/9 Install version $(dpkg-deb --field old.deb Version), and start three nodes"
 package --install old.deb
 sed -i 's|^  n1: .*|&\n  n2: 127.0.0.1:8082\n  n3: 127.0.0.1:8083|' $config
 cp $config edited.yaml
@@ -115,7 +136,7 @@ mark_copy legal
 echo 'meet at noon' >plan.txt
 stegcluster embed plan.txt --out stego.png
 
-step "6/8 Upgrade to version $(dpkg-deb --field new.deb Version)"
+step "7/9 Upgrade to version $(dpkg-deb --field new.deb Version)"
 cp /usr/bin/stegcluster old-binary
 # The two packages have different files cluster.yaml, so dpkg would ask whether to keep the edited one.
 package --force-confold --install new.deb
@@ -123,7 +144,7 @@ package --force-confold --install new.deb
 cmp $config edited.yaml || fail "the upgrade changed the configuration"
 await "the cluster is healthy" is_healthy
 for node in "${nodes[@]}"; do
-  cmp -s "/proc/$(node_pid "$node")/exe" /usr/bin/stegcluster || fail "$node still runs the old binary"
+  runs_installed_binary "$node" || fail "$node still runs the old binary"
 done
 check_hardening n2
 trace_copy legal
@@ -131,7 +152,7 @@ stegcluster extract stego.png --out extracted.txt
 cmp plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 stegcluster failover-drill --yes --faults crash,term,freeze --iterations 3 || fail "the drill failed"
 
-step "7/8 Remove the package and install it again: data and configuration stay"
+step "8/9 Remove the package and install it again: data and configuration stay"
 # Between two restarts, a unit is not active. Its long delay keeps this one in that state.
 mkdir /run/systemd/system/stegcluster@n3.service.d
 printf '[Service]\nRestartSec=1h\n' >/run/systemd/system/stegcluster@n3.service.d/delay.conf
@@ -149,7 +170,7 @@ systemctl start multi-user.target
 await "the cluster is healthy" is_healthy
 trace_copy legal
 
-step "8/8 Purge the package while its nodes run"
+step "9/9 Purge the package while its nodes run"
 package --purge stegcluster
 check_purged
 

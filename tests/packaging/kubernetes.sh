@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests packaging/kubernetes/stegcluster.yaml. `make test-kubernetes` runs this in kubernetes-lab.sh, which
+# Tests packaging/kubernetes/stegcluster.yaml. `make release` runs this in kubernetes-lab.sh, which
 # sets STEGCLUSTER to the binary, and LAB to its own directory.
 set -euo pipefail
 

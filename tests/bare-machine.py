@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a command as on a machine that offers little: no root, no sudo, no namespaces and no Landlock.
 
-    tests/bare-machine.py COMMAND...
+    tests/bare-machine.py make demo test HAS_NEXTEST=
 
 Root becomes an ordinary user of a user namespace. It loses all privileges, but still owns its files, such as
 the toolchain and the build. Needs Linux and libseccomp.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Creates a Python environment in the directory $1 with the packages in the file $2, unless it exists
-# already. If this is impossible, it prints the reason and fails.
+# Creates a Python environment in the directory $1 with the packages in the file $2, unless it
+# exists already. If this is impossible, it prints the reason and fails.
 set -euo pipefail
 cmp -s "$2" "$1/installed.txt" && exit
 fail() { echo "$1"; exit 1; }

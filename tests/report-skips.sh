@@ -3,9 +3,10 @@
 #
 #   tests/report-skips.sh COMMAND...
 #
-# Neither `cargo test` nor nextest lets a running test skip itself, so both would call it passed. Such a
-# test adds itself to a list instead (`skip` in tests/fixtures), by which this script corrects its line and
-# the totals. It knows only the output that the Makefile asks for, and not that of `--quiet`.
+# Neither `cargo test` nor nextest lets a running test skip itself, so both would call it passed.
+# Such a test adds itself to a list instead (`skip` in tests/fixtures), by which this script
+# corrects its line and the totals. It knows only the output that tests/run.sh asks for, and not
+# that of `--quiet`.
 set -uo pipefail
 
 list=$(mktemp) || exit

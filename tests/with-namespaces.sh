@@ -3,8 +3,9 @@
 #
 #   tests/with-namespaces.sh COMMAND...
 #
-# A user without that privilege becomes root of a user namespace, which has no network but loopback. Where
-# the system forbids that too, the command runs as it is. Each test then uses loopback, or is skipped.
+# A user without that privilege becomes root of a user namespace, which has no network but loopback.
+# Where the system forbids that too, the command runs as it is. Each test then uses loopback, or is
+# skipped.
 set -eu
 
 PATH=$PATH:/usr/sbin:/sbin

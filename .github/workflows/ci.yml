@@ -31,9 +31,9 @@ jobs:
           - name: check
             arguments: check
           - name: test
-            arguments: cargo-nextest test
+            arguments: test
           - name: test-slow
-            arguments: cargo-nextest test-slow STEGCLUSTER_SIM_RUNS=150
+            arguments: test-slow STEGCLUSTER_SIM_RUNS=150
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -51,4 +51,6 @@ jobs:
             ~/.cache/stegcluster/rocksdb
             target
           key: ${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
+      - if: matrix.name != 'check'
+        run: packaging/scripts/setup.sh cargo-nextest
       - run: make ${{ matrix.arguments }}

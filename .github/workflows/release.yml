@@ -26,8 +26,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: packaging/scripts/check-tag.sh "$GITHUB_REF_NAME"
-      - run: make release ARCHS='x86_64 aarch64'
-      - run: make test-static STEGCLUSTER="target/packages/stegcluster-${GITHUB_REF_NAME#v}-x86_64-linux"
+      - run: make package ARCHS='x86_64 aarch64'
+      - run: make release STEPS=guide STEGCLUSTER="target/packages/stegcluster-${GITHUB_REF_NAME#v}-x86_64-linux"
       - uses: actions/upload-artifact@v4
         with:
           name: packages
@@ -47,6 +47,6 @@ jobs:
         with:
           name: packages
           path: target/packages
-      - run: make publish TAG="$GITHUB_REF_NAME"
+      - run: packaging/scripts/publish.sh target/packages "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

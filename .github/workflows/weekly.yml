@@ -18,7 +18,7 @@ jobs:
           - audit
           - fuzz FUZZ_SECONDS=300
           # The seeds begin at the present time, so each run has new ones.
-          - sim-soak SOAK_MINUTES=60
+          - sim STEGCLUSTER_SIM_MINUTES=60 STEGCLUSTER_SIM_FROM="$(date +%s)"
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container: rust:1.95-bookworm

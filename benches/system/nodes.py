@@ -1,4 +1,4 @@
-"""Starts nodes as real processes, for all benchmarks and for tests/e2e/outside. Begin with `running`."""
+"""Starts nodes as real processes, for the benchmarks, tests/e2e/outside and tests/releases. Begin with `running`."""
 
 import contextlib
 import http.client
@@ -9,22 +9,15 @@ import signal
 import socket
 import subprocess
 import tempfile
-import threading
 import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Below the ephemeral ports, which the kernel assigns to outgoing connections.
 PORTS = range(20000, 32000)
 HEALTHY_TIMEOUT_S = 60.0
 REQUEST_TIMEOUT_S = 10.0
-# The image formats that a node decodes, and their file extensions.
-FORMATS = {
-    "JPEG": ".jpg .jpeg .mpo", "PNG": ".png", "WebP": ".webp", "BMP": ".bmp", "GIF": ".gif",
-    "TIFF": ".tif .tiff", "AVIF": ".avif .avifs", "HEIC": ".heic .heif .hif", "JPEG XL": ".jxl",
-}
 
 
 def free_ports(count):
@@ -122,21 +115,6 @@ class Node:
         except OSError:
             return None
 
-    def records(self):
-        """Returns the ids of all records that the node holds, in the order in which it lists
-        them."""
-        ids, after = [], ""
-        while True:
-            path = f"/api/v1/records?consistency=stale&limit=1000{after}"
-            code, body = fetch(self.url + path)
-            if code != 200:
-                raise SystemExit(f"{self.name}: {code} {body[:200]}")
-            page = json.loads(body)
-            ids.extend(record["id"] for record in page["records"])
-            if not page.get("next"):
-                return ids
-            after = f"&after={page['next']}"
-
 
 class Cluster:
     def __init__(self, directory, size):
@@ -151,9 +129,6 @@ class Cluster:
 
     def start(self, node, binary, extra=()):
         node.start(binary, self.peers, extra)
-
-    def servers(self):
-        return ",".join(f"127.0.0.1:{node.http_port}" for node in self.nodes)
 
     def leader(self):
         """Returns the leader if all nodes agree that all are healthy voters, else None."""
@@ -263,80 +238,3 @@ def fill(node, records, clients=64):
     with ThreadPoolExecutor(clients) as pool:
         list(pool.map(write, range(clients)))
     return records / (time.monotonic() - started)
-
-
-class Writers:
-    """Threads that commit small records through every node in turn, with retries.
-
-    `acknowledged` collects the acknowledged ids. `failed` collects requests that no node
-    accepted within ten seconds."""
-
-    ID_PREFIX = "w"
-
-    def __init__(self, cluster, threads, pause_s=0.01, keep=True):
-        self.cluster, self.pause_s, self.keep = cluster, pause_s, keep
-        self.acknowledged, self.failed, self.retried, self.count = [], [], 0, 0
-        self.slowest_s = 0.0
-        self.lock, self.done = threading.Lock(), threading.Event()
-        self.threads = [threading.Thread(target=self.run, args=(i,)) for i in range(threads)]
-        for thread in self.threads:
-            thread.start()
-
-    def run(self, writer):
-        nodes, number = self.cluster.nodes, 0
-        while not self.done.is_set():
-            self.write(f"{self.ID_PREFIX}{writer}-{os.getpid()}-{number:07}", nodes, writer + number)
-            number += 1
-            self.done.wait(self.pause_s)
-
-    def send(self, node, record):
-        """Sends one request for the record with this id. Returns the status and the body."""
-        return fetch(f"{node.url}/api/commit", data=b"", headers={"Idempotency-Key": record})
-
-    def write(self, record, nodes, turn):
-        started, attempt, last = time.monotonic(), 0, ""
-        while time.monotonic() - started < REQUEST_TIMEOUT_S:
-            node = nodes[(turn + attempt) % len(nodes)]
-            try:
-                code, body = self.send(node, record)
-                last = f"{code} {body[:200]}"
-            except OSError as error:
-                code, last = 0, str(error)
-            if code == 200:
-                with self.lock:
-                    self.count += 1
-                    self.slowest_s = max(self.slowest_s, time.monotonic() - started)
-                    if self.keep:
-                        self.acknowledged.append(record)
-                return
-            attempt += 1
-            with self.lock:
-                self.retried += 1
-            time.sleep(0.005)
-        with self.lock:
-            self.failed.append(f"{record}: {last}")
-
-    def stop(self):
-        self.done.set()
-        for thread in self.threads:
-            thread.join()
-
-
-def audit(cluster, acknowledged):
-    """Waits until no node lacks a record. Returns the problems: lost or duplicated records."""
-    expected = set(acknowledged)
-    problems = []
-    deadline = time.monotonic() + 30
-    while True:
-        stored = {node.name: node.records() for node in cluster.nodes}
-        if all(expected <= set(ids) for ids in stored.values()) or time.monotonic() > deadline:
-            break
-        time.sleep(0.2)
-    for name, ids in stored.items():
-        lost = expected - set(ids)
-        duplicated = len(ids) - len(set(ids))
-        if lost or duplicated:
-            problems.append(f"{name}: {len(lost)} lost, {duplicated} duplicated: {sorted(lost)[:5]}")
-    if len({tuple(sorted(ids)) for ids in stored.values()}) != 1:
-        problems.append("the nodes hold different records")
-    return problems

@@ -43,7 +43,8 @@ is_clang_usable() { echo '#include <cstdint>' | clang++ -x c++ -fsyntax-only - 2
 
 # clang takes half the time that gcc takes.
 case " $* " in
-  # No fuzz target calls RocksDB. The sanitizer's flags are for $compiler, and clang may reject them.
+  # No fuzz target calls RocksDB. The sanitizer's flags are for $compiler, and clang may reject
+  # them.
   *" -fsanitize=address "*) set -- "$@" -fno-sanitize=address -O0 -g0 ;;
   *" -O0 "* | *" -O1 "*) if [ -z "${CXX:-}" ] && is_clang_usable; then compiler=clang++; fi ;;
 esac

@@ -13,7 +13,8 @@ mkdir -p "$2"
 cd "$2"
 rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg cluster.png extracted.txt leak.{jpg,html} drill.html n[123].log
 
-# The settings of a real cluster must not reach the demo, and later commands must not remember its nodes.
+# The settings of a real cluster must not reach the demo, and later commands must not remember its
+# nodes.
 unset "${!STEGCLUSTER_@}"
 data=$(mktemp -d)
 export XDG_STATE_HOME=$data

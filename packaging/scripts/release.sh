@@ -1,87 +1,173 @@
-#!/bin/sh
-# Creates all files of a release from the static binaries and the reader, which must exist already:
+#!/usr/bin/env bash
+# Builds and checks everything for a release. `make release` runs this, as root on Debian.
+# It goes on after a failed step, and ends with a table of the results. The steps:
 #
-#   packaging/scripts/release.sh TARGET_DIR OUT ARCH...
+#   static      builds the static binary with the reader
+#   guide       runs the README, the help's examples and the guide's four tests with that binary
+#   reader      compares the reader with `extract`, in Chromium and in Firefox
+#   pictures    makes the pictures in docs/ again
+#   package     builds the files for download
+#   deb         installs, crashes, upgrades and purges the Debian package under systemd
+#   container   tests the image and compose.yaml in podman
+#   kubernetes  tests the StatefulSet on a real control plane
+#   sim         runs the simulation with 2,000 seeds
+#   cases       runs each executable file in the subdirectories of CASES, as a step of its own
 #
-# TARGET_DIR is Cargo's, and each ARCH is x86_64 or aarch64. OUT receives the reader, SHA256SUMS, and
-# for each ARCH: the binary, a Debian package, an archive with manual, completions and
-# licences, and the bill of materials (CycloneDX). The same commit, binaries and tools give the same
-# bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
-set -eu
+# STEPS='deb sim'      runs only these steps, after `static` if they test the binary
+# CASES=DIR            has further tests. Each gets STEGCLUSTER and PHOTOS=DIR, and passes with 0
+# STEGCLUSTER=BINARY   is tested instead of a new build
+# OLD=BINARY           is a static build of the previous release, which `deb` builds otherwise
+set -uo pipefail
+cd "$(dirname "$0")/../.." || exit
+trap 'exit 130' INT
 
-[ $# -ge 3 ] || { echo "usage: packaging/scripts/release.sh TARGET_DIR OUT ARCH..." >&2; exit 2; }
-cd "$(dirname "$0")/../.."
-dir=$(cd "$1" && pwd)
-out=$2
-shift 2
-name=stegcluster
-version=$(sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
-umask 022
-# cargo-deb looks for the binary in cargo's target directory.
-export CARGO_TARGET_DIR="$dir"
-reader=$dir/$name-reader.html
-[ -f "$reader" ] || { echo "$reader is missing: make reader" >&2; exit 1; }
+# The previous release, from which `deb` upgrades.
+OLD_COMMIT=09eec0e8
+ALL_STEPS="static guide reader pictures package deb container kubernetes sim"
 
-rm -rf "$out"
-mkdir -p "$out"
-out=$(cd "$out" && pwd)
+setup=packaging/scripts/setup.sh
+target_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
+static_path=$(uname -m)-unknown-linux-gnu/release/stegcluster
+binary=$(realpath -m "${STEGCLUSTER:-$target_dir/$static_path}")
 
-# Writes the files for one processor: package ARCH.
-package() (
-  arch=$1
-  target=$arch-unknown-linux-gnu
-  built=$dir/$target/release
-  [ -x "$built/$name" ] || { echo "$built/$name is missing: make static ARCH=$arch" >&2; exit 1; }
-  for own_dir in "$PWD" "$dir" "${CARGO_HOME:-$HOME/.cargo}"; do
-    if grep -qF "$own_dir/" "$built/$name"; then echo "$built/$name names $own_dir" >&2; exit 1; fi
+fail() { echo "release: $*" >&2; exit 2; }
+
+# --- the steps -----------------------------------------------------------
+
+# `make static` alone only warns if the reader cannot be built.
+step_static() { make reader static; }
+
+step_guide() {
+  $setup demo jq namespaces
+  tests/run.sh static "$binary"
+}
+
+step_reader() {
+  $setup browser firefox
+  make reader
+  STEGCLUSTER_TEST_NO_SKIP=1 tests/e2e/browser/run.sh "$binary" "$target_dir/stegcluster-reader.html"
+}
+
+step_pictures() { make pictures STEGCLUSTER="$binary"; }
+
+step_package() { make package; }
+
+step_deb() {
+  local debian=$tools_dir/debian-12 debs=$target_dir/test-deb
+  local old=${OLD:-$target_dir/$OLD_COMMIT/stegcluster}
+  $setup containers python cargo-deb
+  [ -d "$debian" ] || bootstrap_debian "$debian"
+  [ -n "${OLD:-}" ] || [ -x "$old" ] || build_previous_release "$target_dir/$OLD_COMMIT"
+  tests/packaging/build-debs.sh $OLD_COMMIT "$old" "$binary" "$debs"
+  tests/packaging/deb.sh "$debian" "$debs/old.deb" "$debs/new.deb"
+}
+
+bootstrap_debian() {
+  rm -rf "$1.partial"
+  mkdir -p "$1.partial"
+  # The mount namespace ends debootstrap's mounts, even after an interrupt.
+  unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq \
+    bookworm "$1.partial" >/dev/null
+  mv "$1.partial" "$1"
+}
+
+build_previous_release() {
+  mkdir -p "$1/source"
+  git archive $OLD_COMMIT | tar -x -C "$1/source"
+  CARGO_TARGET_DIR=$1/target make -C "$1/source" static
+  cp "$1/target/$static_path" "$1/stegcluster"
+}
+
+step_container() {
+  $setup containers
+  tests/packaging/container.sh "$binary"
+}
+
+step_kubernetes() {
+  $setup kubernetes
+  tests/packaging/kubernetes-lab.sh "$binary" ./tests/packaging/kubernetes.sh
+}
+
+step_sim() { STEGCLUSTER_SIM_RUNS=2000 tests/run.sh simulation; }
+
+# The step of a case is named by its path below CASES.
+step_case() {
+  STEGCLUSTER=$binary PHOTOS=$(realpath "$PHOTOS") "$(realpath "$CASES/$1")" </dev/null
+}
+
+# --- choosing and running them -------------------------------------------
+
+is_case() { [ -f "${CASES:-}/$1" ] && [ -x "$CASES/$1" ] && [[ $1 == */* && $1 != */rig.* ]]; }
+
+list_cases() {
+  local path
+  for path in "$CASES"/*/*; do
+    ! is_case "${path#"$CASES"/}" || echo "${path#"$CASES"/}"
   done
-  case $arch in
-    x86_64) debian_arch=amd64 ;;
-    aarch64) debian_arch=arm64 ;;
-  esac
+}
 
-  packaging/scripts/notices.py "$target" >"$built/THIRD-PARTY"
-  cargo deb --quiet --locked --no-build --no-strip --target "$target" \
-    --output "$out/${name}_$version-1_$debian_arch.deb"
+tests_the_binary() { [[ $1 != static && $1 != package && $1 != sim ]]; }
 
-  # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
-  # the binary. It contains the path of this directory, which sed removes.
-  # The result has another name, so that the trap spares it if OUT is inside this directory.
-  sbom=unfinished.cdx
-  root=$(pwd)
-  trap 'rm -f "$sbom.json" ./*/"$sbom.json" ./*/*/"$sbom.json"' EXIT
-  cargo cyclonedx --quiet --format json --spec-version 1.5 --target "$target" --no-build-deps \
-    --override-filename "$sbom"
-  sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$name-$version-$arch.cdx.json"
+steps=()
+for step in ${STEPS:-$ALL_STEPS ${CASES:+cases}}; do
+  if [ "$step" = cases ]; then
+    [ -d "${CASES:-}" ] || fail "CASES must name a directory"
+    mapfile -t cases < <(list_cases)
+    [ ${#cases[@]} -gt 0 ] || fail "no subdirectory of $CASES has an executable file"
+    steps+=("${cases[@]}")
+  elif [[ " $ALL_STEPS " == *" $step "* ]] || is_case "$step"; then
+    steps+=("$step")
+  else
+    fail "there is no step '$step'; choose from: $ALL_STEPS cases"
+  fi
+done
+[[ ${steps[*]} != */* ]] || [ -d "${PHOTOS:-}" ] || fail "the cases need PHOTOS=DIR, with JPEG files"
 
-  # The archive can be unpacked anywhere, so its directory has a name with the version.
-  archive=$name-$version-$arch-linux
-  tree=$built/$archive
-  rm -rf "$tree"
-  mkdir -p "$tree/docs"
-  cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
-  cp packaging/systemd/cluster.yaml "$reader" "$tree"
-  cp -R man completions "$tree"
-  cp docs/*.* "$tree/docs"
-  mkdir "$tree/systemd"
-  cp packaging/systemd/stegcluster* "$tree/systemd"
-  tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
-    --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --format=gnu "$archive" \
-    | gzip -9 -n >"$out/$archive.tar.gz"
-  rm -rf "$tree"
+declare -A results
+rows=()
+failed=()
 
-  cp "$built/$name" "$out/$name-$version-$arch-linux"
-)
+# Adds a row to the table: record STEP RESULT SECONDS.
+record() {
+  results[$1]=$2
+  rows+=("$(printf '%-18s %4d:%02d  %s' "$2" $(($3 / 60)) $(($3 % 60)) "$1")")
+  [ "$2" = passed ] || failed+=("$1")
+}
 
-for arch in "$@"; do package "$arch"; done
-cp "$reader" "$out/$name-reader-$version.html"
-cd "$out"
-sha256sum -- * >../SHA256SUMS.new
-mv ../SHA256SUMS.new SHA256SUMS
-# SIGNING_KEY is the name of a gpg key. Users check the signature with its public key.
-if [ -n "${SIGNING_KEY:-}" ]; then
-  gpg --batch --yes --local-user "$SIGNING_KEY" --armor --detach-sign SHA256SUMS
+run_step() {
+  local started=$SECONDS code
+  [ -z "${results[$1]:-}" ] || return 0
+  printf '\nrelease: step %s, at %s\n' "$1" "$(date +%T)"
+  # In a condition, this subshell would ignore `set -e`.
+  (
+    set -e
+    if is_case "$1"; then step_case "$1"; else "step_$1"; fi
+  )
+  code=$?
+  if [ $code = 0 ]; then
+    record "$1" passed $((SECONDS - started))
+  else
+    record "$1" "FAILED with $code" $((SECONDS - started))
+  fi
+}
+
+for step in "${steps[@]}"; do
+  # A binary from an earlier build must never pass for this source.
+  if tests_the_binary "$step" && [ -z "${STEGCLUSTER:-}" ]; then
+    run_step static
+    if [ "${results[static]}" != passed ]; then
+      record "$step" "NOT RUN: no binary" 0
+      continue
+    fi
+  fi
+  run_step "$step"
+done
+
+printf '\n%-18s %7s  %s\n' result min:s step
+printf '%s\n' "${rows[@]}"
+[ -z "${STEGCLUSTER:-}" ] || echo "The steps have tested $binary, and not a new build."
+if [ ${#failed[@]} -gt 0 ]; then
+  echo "To repeat the steps that did not pass, add STEPS='${failed[*]}' to the same command."
+  exit 1
 fi
-ls -l

@@ -9,7 +9,7 @@ overview   overview.jpg: an original, its copies, a leak, and the result of `tra
 mark       mark.jpg: the dashboard's Mark view
 trace      trace.jpg: the dashboard's Trace view
 
-Needs Node, npm, Chromium, jpegtran, and the packages in screencast.txt. `make screencast` provides them.
+Needs Node, npm, Chromium, jpegtran, and the packages in screencast.txt. `make pictures` provides them.
 """
 
 import argparse

@@ -1,8 +1,7 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make and Rust.
 #
-#   packaging/scripts/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
-#     [cross-compiler] [emulators] [third-party] [lints]
+#   packaging/scripts/setup.sh [GROUP]...
 #
 # `demo`: also curl and jpegtran, which send and crop an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
@@ -12,19 +11,24 @@
 # `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
 # `third-party`: also wrk. As root on Linux, also HAProxy and Prometheus, whose tests need root.
 # `lints`: also git, clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
-# `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
-# `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
-# `cross-compiler`: also the C and C++ compilers for arm64 Linux. Only with apt.
-# `emulators`: also QEMU, which runs the binary for arm64 in its test. Only with apt.
-# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
-# succeeds, because the tests are then skipped.
+# `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
+# `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
+# `cross-compiler`: also the C and C++ compilers for arm64 Linux. Needs apt.
+# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script
+# still succeeds, because the tests are then skipped.
+# `firefox`: also Firefox, for the reader's tests.
+# `cargo-deny`, `cargo-nextest`, `cargo-fuzz`, `cargo-deb`, `cargo-cyclonedx`: also that tool.
 #
 # If everything is there already, the script changes nothing and does not use the network. It
-# installs with apt (Debian, Ubuntu), dnf (Fedora) and Homebrew (macOS). Elsewhere it names the packages.
+# installs with apt (Debian, Ubuntu), dnf (Fedora) and Homebrew (macOS). Elsewhere it names the
+# packages.
 set -eu
 
 project=$(cd "$(dirname "$0")/../.." && pwd)
-known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators third-party lints"
+known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler third-party lints"
+# A newer version of a tool may need a newer Rust than ours.
+cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.154 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
+for tool in $cargo_tools; do known_groups="$known_groups ${tool%@*}"; done
 wanted_groups="$*"
 
 # Succeeds if the list of words $1 has the word $2.
@@ -100,6 +104,8 @@ have_chromium() {
   return 1
 }
 
+have_firefox() { [ -n "${FIREFOX:-}" ] || have firefox || have firefox-esr; }
+
 have_python() { python3 -c 'import ensurepip, venv' 2>/dev/null; }
 
 have_nginx() { have nginx || [ -x /usr/sbin/nginx ]; }
@@ -118,8 +124,6 @@ have_kubernetes() (
     have $tool || return 1
   done
 )
-
-have_emulators() { have qemu-aarch64-static && have busybox; }
 
 have_browser() { have node && have npm && have_nginx && have_chromium; }
 
@@ -201,6 +205,7 @@ package() {
     brew.jpegtran) echo jpeg-turbo ;;
     dnf.ip) echo iproute ;;
     dnf.shellcheck) echo ShellCheck ;;
+    apt-get.firefox) echo firefox-esr ;;
     apt-get.python3) echo python3 python3-venv ;;
     apt-get.containers)
       echo podman runc netavark aardvark-dns iptables iproute2 docker-compose debootstrap curl jq procps
@@ -209,8 +214,7 @@ package() {
       echo containerd runc containernetworking-plugins iptables iproute2 dnsmasq-base etcd-server busybox-static curl jq openssl
       ;;
     apt-get.cross_compiler) echo g++-aarch64-linux-gnu ;;
-    apt-get.emulators) echo qemu-user-static busybox-static ;;
-    *.containers | *.kubernetes | *.emulators) fail "the tests in containers and emulators need Debian or Ubuntu" ;;
+    *.containers | *.kubernetes) fail "the tests in containers need Debian or Ubuntu" ;;
     *.cross_compiler) fail "a build for another processor needs Debian or Ubuntu" ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
@@ -308,6 +312,7 @@ need make
 ! wants demo || need jpegtran curl
 ! wants static || have_static_libraries || missing="$missing static_libraries"
 ! wants jq || need jq
+! wants firefox || have_firefox || missing="$missing firefox"
 ! wants python || have_python || missing="$missing python3"
 if [ "$(uname)" = Linux ]; then
   ! wants namespaces || need ip curl openssl
@@ -318,7 +323,6 @@ fi
 ! wants containers || have_containers || missing="$missing containers"
 ! wants kubernetes || have_kubernetes || missing="$missing kubernetes"
 ! wants cross-compiler || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
-! wants emulators || have_emulators || missing="$missing emulators"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then
@@ -356,4 +360,15 @@ fi
 
 have_compiler || fail "there is still no C++ compiler; put one on the PATH as c++, and a C compiler as cc"
 have_libclang || fail "there is still no libclang; set LIBCLANG_PATH to its directory if it is somewhere unusual"
+
+for tool in $cargo_tools; do
+  if wants "${tool%@*}" && ! have "${tool%@*}"; then
+    missing="$missing $tool"
+    # These tools do little work, so optimising them would cost more time than it saves.
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 RUSTFLAGS='' \
+      CARGO_TARGET_DIR=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools \
+      "$with_rust" cargo install --locked "$tool"
+  fi
+done
+
 [ -n "$missing" ] || log "nothing is missing"

@@ -15,14 +15,14 @@ fail() { echo "$*" >&2; exit 1; }
 # These flags replace those in .cargo/config.toml.
 flags=(
   -Ctarget-feature=+crt-static
-  # By default, the crate getrandom finds its system call with dlsym, which fails in a static binary. It
-  # would then need /dev/random, which a chroot may lack.
+  # By default, the crate getrandom finds its system call with dlsym, which fails in a static
+  # binary. It would then need /dev/random, which a chroot may lack.
   '--cfg=getrandom_backend="linux_getrandom"'
-  # LLVM inlines fewer functions than with its default of 225. This saves a ninth of the code, and is
-  # no slower. But 40 would slow down SHA-256.
+  # LLVM inlines fewer functions than with its default of 225. This saves a ninth of the code, and
+  # is no slower. But 40 would slow down SHA-256.
   -Cllvm-args=-inline-threshold=75
-  # The messages of panics get no path of this machine. C and C++ code needs no such flag, because it
-  # is compiled with relative paths.
+  # The messages of panics get no path of this machine. C and C++ code needs no such flag, because
+  # it is compiled with relative paths.
   "--remap-path-prefix=$PWD=/stegcluster"
   "--remap-path-prefix=$target_dir=/target"
   "--remap-path-prefix=$cargo_dir=/cargo"

@@ -4,8 +4,8 @@
 #   packaging/scripts/with-rust.sh COMMAND...
 #   packaging/scripts/with-rust.sh --check      only succeeds or fails
 #
-# It tries the Rust on the PATH, then the default of rustup, and then the toolchain that setup.sh has
-# installed beside that default.
+# It tries the Rust on the PATH, then the default of rustup, and then the toolchain that setup.sh
+# has installed beside that default.
 set -eu
 
 wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$(dirname "$0")/../../Cargo.toml")

@@ -3,8 +3,8 @@
 #
 #   packaging/scripts/with-target.sh TARGET COMMAND...
 #
-# If the standard library of TARGET is missing, the script installs it with rustup. If that fails, it
-# installs a second Rust from conda-forge, into ~/.cache/stegcluster/tools.
+# If the standard library of TARGET is missing, the script installs it with rustup. If that fails,
+# it installs a second Rust from conda-forge, into ~/.cache/stegcluster/tools.
 set -eu
 
 CONDA_RUST=1.96.0

@@ -1710,8 +1710,7 @@ mod suite {
                     assert_expected(&name, &read(file));
                 }
             };
-            // `make fuzz` and benches/system/stego/mutated-files.py change these files in far more
-            // ways.
+            // `make fuzz` changes these files in far more ways.
             for i in (0..file.len()).step_by(7) {
                 check(&file[..i]);
                 let mut corrupt = file.clone();

@@ -38,7 +38,7 @@ fn examples(command: &clap::Command) -> BTreeSet<String> {
 }
 
 #[test]
-#[ignore = "takes two minutes with a development build; `make test-static` runs it"]
+#[ignore = "takes two minutes with a development build; `make release` runs it"]
 fn every_example_of_every_help_runs() {
     on_machines(1, &["script"], |machines| {
         let examples = Vec::from_iter(examples(&stegcluster::reference::public_command()));

@@ -236,7 +236,7 @@ fn every_command_fails_if_its_result_is_lost() {
         for command in commands(|_| true) {
             let line = format!("{command} {}", arguments(&command));
             match command.as_str() {
-                // A development build has no reader. `make reader-test` checks this instead.
+                // A development build has no reader. `make release` checks this instead.
                 "reader" => {}
                 // It needs a stopped node.
                 "recover" => {}

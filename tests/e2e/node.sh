@@ -1,6 +1,6 @@
 # Starts a node for a test script: . tests/e2e/node.sh BINARY
-# Sets `url`, the admin `token`, the node's process id `node`, and the temporary directory `dir` with its `log`. The
-# node and the directory are removed when the script exits.
+# Sets `url`, the admin `token`, the node's process id `node`, and the temporary directory `dir`
+# with its `log`. The node and the directory are removed when the script exits.
 # shellcheck shell=bash
 
 # The kernel chooses free ports. If another process takes one first, the node reports that.

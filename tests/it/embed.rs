@@ -162,7 +162,7 @@ fn passphrase_from_a_chat_opens_every_kind_of_secret() {
     }
 }
 
-/// `make reader-test` tests a build that has the reader.
+/// `make release` tests a build that has the reader.
 #[test]
 fn development_build_says_how_to_get_the_reader() {
     let dir = Workspace::new();

@@ -1,4 +1,4 @@
-"""Connects network namespaces by a link that can suddenly become slow. Begin with `Network`.
+"""Connects network namespaces by a simulated radio. Begin with `Network`.
 
 Many kernels lack netem, so a process queues, delays and drops the packets, between TUN devices.
 Needs Linux, util-linux and iproute2.
@@ -34,22 +34,20 @@ PRIORITY_DSCP_MIN = 32
 
 @dataclasses.dataclass(frozen=True)
 class Link:
-    """The link between two hosts. Delay, jitter and loss apply to each direction."""
+    """The link between two hosts. Delay and jitter apply to each direction."""
 
     title: str
     delay_ms: float = 0
     # The mean of an additional, exponentially distributed delay. Packets stay in order.
     jitter_ms: float = 0
-    loss_percent: float = 0
     # The rate of one radio that all hosts share. 0 is no limit.
     rate_kbit_s: int = 0
     # The capacity of each of a host's queues.
     queue_packets: int = 256
-    honours_marks: bool = True
 
     @property
     def is_fast(self):
-        return not (self.delay_ms or self.jitter_ms or self.loss_percent or self.rate_kbit_s)
+        return not (self.delay_ms or self.jitter_ms or self.rate_kbit_s)
 
 
 def enter_private_network():
@@ -99,7 +97,7 @@ class Host:
 
 
 class Network:
-    """Hosts on a bridge of their own. `set_slow` replaces the bridge by `link`, and back.
+    """Hosts on a bridge of their own. `make_slow` replaces the bridge by `link`.
 
     This process observes each host through another veth, which is always fast. Call `prepare_for_hosts` first."""
 
@@ -159,15 +157,12 @@ class Network:
         finally:
             self._paused.value = 0
 
-    def set_slow(self, is_slow):
-        """Changes the link. Open connections stay open."""
-        if is_slow == self.is_slow:
-            return
-        self.is_slow = is_slow
-        verb = "add" if is_slow else "delete"
+    def make_slow(self):
+        """Sends all further packets over the link. Open connections stay open."""
+        self.is_slow = True
         for host in self.hosts:
             others = [other.address for other in self.hosts if other != host]
-            batch("ip", host.namespace, [f"route {verb} {to} dev forwarder src {host.address}" for to in others])
+            batch("ip", host.namespace, [f"route add {to} dev forwarder src {host.address}" for to in others])
 
 
 Packet = collections.namedtuple("Packet", "queued_at source target data")
@@ -185,7 +180,7 @@ class Radio:
     def enqueue(self, packet):
         marked, unmarked = self.waiting.setdefault(packet.source, (collections.deque(), collections.deque()))
         dscp = packet.data[1] >> 2
-        queue = marked if self.link.honours_marks and dscp >= PRIORITY_DSCP_MIN else unmarked
+        queue = marked if dscp >= PRIORITY_DSCP_MIN else unmarked
         if len(queue) < self.link.queue_packets:
             queue.append(packet)
 
@@ -227,7 +222,7 @@ def forward(devices, link, lag_s, sent_bytes, paused):
         for packet, sent_at in radio.transmit(now):
             sent_bytes.value += len(packet.data)
             is_off_the_air = paused.value in (packet.data[15], packet.data[19])
-            if is_off_the_air or random.random() * 100 < link.loss_percent:
+            if is_off_the_air:
                 continue
             delay_ms = link.delay_ms + link.jitter_ms * random.expovariate(1)
             path = packet.source, packet.target

@@ -79,10 +79,9 @@ def raise_file_limit():
 class Probe:
     """Sends writes to the surviving nodes, and records when each was sent and acknowledged."""
 
-    def __init__(self, survivors, every_s):
+    def __init__(self, survivors):
         """`survivors` has an async function for each node, which writes once or raises an error."""
         self.survivors = survivors
-        self.every_s = every_s
         self.acks = []
         self.on_ack = asyncio.Event()
         self.writes = set()
@@ -105,7 +104,7 @@ class Probe:
                 for group in (waiting, self.writes):
                     group.add(task)
                     task.add_done_callback(group.discard)
-            due = max(due + self.every_s, time.monotonic())
+            due = max(due + WRITE_EVERY_S, time.monotonic())
             await asyncio.sleep(due - time.monotonic())
 
     async def first_ack_after(self, fault):

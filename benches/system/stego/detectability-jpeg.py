@@ -4,7 +4,6 @@
   ours-png    `stegcluster embed` with a passphrase, from the uncompressed pixels
   SI-UNIWARD  the published method for that: conseal's costs with an ideal code, in all modes
   ours        the same command, from the JPEG
-  binary      an ideal code with the limits of our format: one bit in each of 20 modes
   J-UNIWARD   the published method: conseal's costs with an ideal code
   nsF5        an older method, simulated by conseal
   steghide    the Debian package; 0.5.1
@@ -14,11 +13,7 @@ detector is trained on half of the photos and tested on the other half. It uses 
 DCTR (Holub, Fridrich 2015) and an ensemble of linear classifiers (Kodovsky, Fridrich, Holub 2012).
 The table shows its error rate: 0.5 is guessing, 0 is certainty.
 
-ours-png chooses its own quality, and has results only if that is --quality: 85, or that of an
-earlier JPEG. libjpeg compresses the covers.
-
-A second table counts JPEG-incompatible blocks (Fridrich, Goljan, Du 2001). It shows why a
-secret in a JPEG must not go into the decoded pixels.
+ours-png has results only at --quality 85, because the command chooses that. libjpeg compresses the covers.
 
 Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes about 5 s.
 
@@ -26,9 +21,7 @@ Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes
 """
 
 import argparse
-import collections
 import functools
-import itertools
 import pathlib
 import random
 import subprocess
@@ -46,8 +39,6 @@ SIZE = 512
 OVERHEAD_BYTES = 66
 # The largest secret for 512 x 512 pixels (docs/format.md).
 SECRET_BYTES_MAX = 4478
-# Our carriers are the first 20 AC modes in zigzag order.
-IS_CARRIER = np.array([[1 <= v + u <= 5 for u in range(8)] for v in range(8)])
 # The cost of a change that must not happen.
 WET = 1e13
 SPLITS = 20
@@ -56,8 +47,6 @@ FEATURES_PER_LEARNER = 120
 DCT = np.array([[(8 ** -0.5 if k == 0 else 0.5) * np.cos(np.pi * k * (2 * i + 1) / 16)
                  for i in range(8)] for k in range(8)], np.float32)
 
-Sample = collections.namedtuple("Sample", "features bits_per_change")
-
 
 def main():
     parser = argparse.ArgumentParser(
@@ -65,8 +54,6 @@ def main():
     parser.add_argument("photos", type=pathlib.Path, nargs="+", help="files or directories")
     parser.add_argument("--binary", default="target/release/stegcluster")
     parser.add_argument("--quality", type=int, default=85)
-    parser.add_argument("--earlier-quality", type=int,
-                        help="first compress and decode each photo at this quality")
     parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS))
     parser.add_argument("--rates", type=float, nargs="+", default=[0.05, 0.1, 0.2, 0.4],
                         help="payload bits per non-zero AC coefficient")
@@ -80,16 +67,15 @@ def main():
             break
     print(file=sys.stderr)
     report(args, measured)
-    report_blocks(args)
 
 
 def measure(args):
-    """Yields a `Sample` of each photo's cover, and of each method's result at each rate."""
+    """Yields the features of each photo's cover, and of each method's result at each rate."""
     for seed, cover in enumerate(covers(args)):
         photo = Photo(args.binary, cover, seed)
         if photo.nonzero_ac * min(args.rates) / 8 < OVERHEAD_BYTES:
             continue  # Too smooth for the smallest payload.
-        samples = {"clean": Sample(features(photo.values, photo.steps, args.quality), 0)}
+        samples = {"clean": features(photo.values, photo.steps, args.quality)}
         for rate in args.rates:
             bits = rate * photo.nonzero_ac
             # All methods get the same photos.
@@ -98,9 +84,7 @@ def measure(args):
             for method in args.methods:
                 result = METHODS[method](photo, bits)
                 if result is not None:
-                    changes = np.count_nonzero(result != photo.values)
-                    vector = features(result, photo.steps, args.quality)
-                    samples[method, rate] = Sample(vector, bits / changes)
+                    samples[method, rate] = features(result, photo.steps, args.quality)
         yield samples
 
 
@@ -134,10 +118,6 @@ class Photo:
     def juniward(self, bits):
         return self.values + ideal(*self.costs, bits, self.seed)
 
-    def binary_code(self, bits):
-        up = np.random.default_rng(self.seed + 1).random(self.values.shape) < 0.5
-        return self.change_one_way(np.where(IS_CARRIER, self.costs[0], WET), up, bits)
-
     def si_uniward(self, bits):
         samples = np.array(Image.open(self.cover.with_suffix(".png")), float)
         errors = DCT @ (to_blocks(samples) - 128) @ DCT.T / self.steps - self.values
@@ -145,11 +125,8 @@ class Photo:
         costs = np.minimum(*uniward(samples, self.values, self.steps)) * margins
         # The paper excludes errors of 1/2 in the four modes whose coefficients are rational.
         costs[..., ::4, ::4][margins[..., ::4, ::4] < 2e-3] = WET
-        return self.change_one_way(costs, errors > 0, bits)
-
-    def change_one_way(self, costs, up, bits):
-        return self.values + ideal(np.where(up, costs, WET), np.where(up, WET, costs), bits,
-                                   self.seed)
+        up = errors > 0
+        return self.values + ideal(np.where(up, costs, WET), np.where(up, WET, costs), bits, self.seed)
 
     def nsf5(self, bits):
         rate = bits / self.nonzero_ac
@@ -160,8 +137,7 @@ class Photo:
 
 
 METHODS = {"ours-png": Photo.ours_from_png, "SI-UNIWARD": Photo.si_uniward, "ours": Photo.ours,
-           "binary": Photo.binary_code, "J-UNIWARD": Photo.juniward, "nsF5": Photo.nsf5,
-           "steghide": Photo.steghide}
+           "J-UNIWARD": Photo.juniward, "nsF5": Photo.nsf5, "steghide": Photo.steghide}
 
 
 def covers(args):
@@ -176,9 +152,6 @@ def covers(args):
         for image in map(prepare_cover, paths):
             if image is None:
                 continue
-            if args.earlier_quality:
-                image.save(cover, quality=args.earlier_quality)
-                image = Image.open(cover).copy()
             image.save(cover.with_suffix(".png"), icc_profile=None)
             image.save(cover, quality=args.quality)
             yield cover
@@ -298,8 +271,7 @@ def histograms(samples, width, dct):
 
 
 def report(args, measured):
-    print(f"Quality {args.quality}: error rate ± standard deviation over {SPLITS} splits "
-          "(bits per change)")
+    print(f"Quality {args.quality}: error rate ± standard deviation over {SPLITS} splits")
     print("| bits per non-zero AC coefficient | photos | " + " | ".join(args.methods) + " |")
     print("|---|---|" + "---|" * len(args.methods))
     for rate in args.rates:
@@ -313,11 +285,10 @@ def cell(photos, key):
     usable = [samples for samples in photos if key in samples]
     if len(usable) < 0.9 * len(photos):
         return f"only {len(usable)} results"
-    clean, changed = (np.array([samples[it].features for samples in usable])
+    clean, changed = (np.array([samples[it] for samples in usable])
                       for it in ("clean", key))
     errors = error_rates(clean, changed)
-    efficiency = np.mean([samples[key].bits_per_change for samples in usable])
-    return f"{np.mean(errors):.3f} ± {np.std(errors):.3f} ({efficiency:.2f})"
+    return f"{np.mean(errors):.3f} ± {np.std(errors):.3f}"
 
 
 def error_rates(clean, changed):
@@ -338,32 +309,6 @@ def error_rates(clean, changed):
                               changed[np.ix_(test, subspace)] @ weights - middle])
         errors.append(((votes[0] > 0).mean() + (votes[1] <= 0).mean()) / 2)
     return errors
-
-
-def report_blocks(args):
-    """Embeds the same secret twice: in the JPEG, and in a PNG of its pixels."""
-    counts = np.zeros((3, 2), int)
-    for seed, cover in enumerate(itertools.islice(covers(args), 20)):
-        steps = jpeglib.read_dct(cover).qt[0].astype(int)
-        png = cover.with_suffix(".png")
-        Image.open(cover).save(png)
-        images = [cover, *(embed(args.binary, path, path.suffix, 100, seed)
-                           for path in (cover, png))]
-        counts += [incompatible_blocks(np.array(Image.open(path), float), steps) for path in images]
-    print("\n| 100 bytes in each of 20 photos | JPEG-incompatible blocks |\n|---|---|")
-    for name, (incompatible, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts, strict=True):
-        print(f"| {name} | {incompatible} of {blocks} ({incompatible / blocks:.2%}) |")
-
-
-def incompatible_blocks(samples, steps):
-    """Returns the numbers of JPEG-incompatible blocks and of examined blocks."""
-    blocks = to_blocks(samples).reshape(-1, 8, 8)
-    # Decoders clamp samples to 0..255, so skip saturated blocks.
-    blocks = blocks[(blocks.min((1, 2)) > 0) & (blocks.max((1, 2)) < 255)]
-    values = np.rint(DCT @ (blocks - 128) @ DCT.T / steps)
-    decoded = DCT.T @ (values * steps) @ DCT + 128
-    # Rounding moves a sample by up to 0.5. Decoders differ by a few hundredths before they round.
-    return (abs(blocks - decoded).max((1, 2)) > 0.6).sum(), len(blocks)
 
 
 if __name__ == "__main__":

@@ -30,7 +30,6 @@ class Copy:
     record: str
     watermark_id: int
     path: pathlib.Path
-    is_strong: bool
 
     def image(self):
         return images.load(self.path)
@@ -51,7 +50,7 @@ class Client:
         """Gives a worker process its own connection."""
         return Client, (self.port, self.directory)
 
-    def post(self, path, fields, attempts=ATTEMPTS_MAX):
+    def post(self, path, fields):
         """Posts a form of (name, bytes or text). Returns the status and the JSON body. Status 0 means no response."""
         parts = []
         for name, value in fields:
@@ -60,7 +59,7 @@ class Client:
             parts += [value, b"\r\n"]
         body = b"".join([*parts, b"--", BOUNDARY, b"--\r\n"])
         headers = {"Content-Type": b"multipart/form-data; boundary=" + BOUNDARY, "Accept": "application/json"}
-        for attempt in range(attempts):
+        for attempt in range(ATTEMPTS_MAX):
             time.sleep(0.2 * attempt)
             try:
                 # A node that rejects a request may respond and hang up before it has read the body.
@@ -82,16 +81,16 @@ class Client:
         file, record = base64.b64decode(body["image_b64"]), body["record"]
         path = self.directory / f"{recipient}-{record['id']}{images.extension_of(file)}"
         path.write_bytes(file)
-        return Copy(record["id"], int(record["mark"]["id"], 16), path, body.get("robustness") == "strong")
+        return Copy(record["id"], int(record["mark"]["id"], 16), path)
 
     def distribute(self, original, recipients=RECIPIENTS):
         """Marks the file at this path for each recipient."""
         file = original.read_bytes()
         return [self.mark(file, recipient) for recipient in recipients]
 
-    def trace(self, file, originals=(), attempts=ATTEMPTS_MAX):
+    def trace(self, file, originals=()):
         fields = [("file", file), *(("original", path.read_bytes()) for path in originals)]
-        return self.post("/api/v1/trace", fields, attempts)
+        return self.post("/api/v1/trace", fields)
 
     def command(self, binary, *args, file=None):
         """Runs a command against this node, as a user who has a home directory beside it."""

@@ -112,20 +112,6 @@ def mirror(image):
     return image[:, ::-1]
 
 
-def write_on(image):
-    """Puts a white bar with text across the lower part."""
-    image = image.copy()
-    height, width = image.shape[:2]
-    image[int(0.75 * height) : int(0.9 * height)] = 250
-    position = (width // 20, int(0.85 * height))
-    return cv2.putText(image, "LEAKED: see who did it", position, cv2.FONT_HERSHEY_DUPLEX, height / 500, (0, 0, 0), 2)
-
-
-def collage(image):
-    """Puts a mirrored and darkened part of the image next to it."""
-    return np.hstack([image, image[:, ::-2] // 2])
-
-
 EVERYDAY = {
     "untouched": [],
     "JPEG 90": [jpeg(90)],
@@ -168,23 +154,7 @@ HARDER = {
     "crop to 25 %, half size, JPEG 50": [crop(0.25, 0.6, 0.4), resize(0.5), jpeg(50)],
 }
 
-# The watermark was not tuned on these.
-UNSEEN = {
-    "crop to 35 % at a corner, JPEG 60": [crop(0.35, 0, 0), jpeg(60)],
-    "resize to 33 %, JPEG 75": [resize(0.33), jpeg(75)],
-    "width 90 %, JPEG 80": [resize(0.9, 1), jpeg(80)],
-    "rotate by 45°": [rotate(45)],
-    "rotate by 5°, 1,080 px, JPEG 70": [rotate(5), fit(1080), jpeg(70)],
-    "bar with text, JPEG 70": [write_on, jpeg(70)],
-    "collage, 1,280 px, JPEG 75": [collage, fit(1280), jpeg(75)],
-    "screenshot at 45 %, JPEG 80": [screenshot(0.45, 20.5, 60.2), jpeg(80)],
-    "screenshot of a screenshot": [screenshot(), screenshot(0.93, 10.3, 70.8)],
-    "sharpened, JPEG 80": [lambda p: cv2.addWeighted(p, 2, cv2.GaussianBlur(p, (0, 0), 1.5), -1, 0), jpeg(80)],
-    "messenger three times": 3 * [fit(1280), jpeg(65)],
-    "perspective 4 %": [perspective(0.04)],
-}
-
-SETS = {"everyday": EVERYDAY, "harder": HARDER, "unseen": UNSEEN}
+ALL = EVERYDAY | HARDER
 
 
 def apply(steps, image):

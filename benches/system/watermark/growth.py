@@ -1,17 +1,13 @@
 #!/usr/bin/env python3
-"""Measures what a large ledger and a large directory of originals cost. Prints one column for each binary.
-
-    ledger     marking and tracing with --copies copies against 1,000; disk, memory, a backup and an erasure
-    originals  tracing with a directory of originals against one original
-    recall     the everyday leaks that a directory traces, of those that the right original alone traces
+"""Measures what a large ledger costs: marking and tracing, disk, memory, a backup, an erasure and a restart.
 
 Times are the CPU time of the node and the command together. Each copy in the ledger is of another image, which
-is the worst case. Run it with the Python of `make bench-marks`. It needs at least 20 photos.
+is the worst case. Run it with the Python of `make bench-marks`. It needs Linux and at least six photos.
 """
 
 import argparse
+import base64
 import collections
-import hashlib
 import itertools
 import json
 import pathlib
@@ -22,30 +18,60 @@ import tempfile
 import time
 import urllib.request
 
-import costs
 import graphics
-import leaks
 import nodes
-from client import Client, named
-from images import cropped, fitted, jpeg, load, scaled
-from report import print_table, share
-from run import subset_of
-from trials import generator, log
+from client import Client
+from images import cropped, load, resized, scaled
+from report import print_table
+from trials import generator
 
 SMALL_COPIES = 1000
-SMALL_DIRECTORY = 16
-# So many photos are marked or traced. The others fill the ledger and the directory.
+RESTORE_BATCH = 1000
+# So many photos are marked or traced. The others fill the ledger.
 SUBJECTS = 5
 
 
-def write(path, content):
-    path.parent.mkdir(exist_ok=True)
-    path.write_bytes(content)
-    return path
+def real_record(node, copy):
+    """Returns a record with the fields that only a backup has."""
+    lines = nodes.fetch(f"{node.url}/admin/backup", headers=node.admin_headers())[1].splitlines()
+    return next(record for record in map(json.loads, lines) if record.get("id") == copy.record)
+
+
+def unrelated_records(record, count, rng, others):
+    """Yields a record for each of `count` other images. Their thumbnails show parts of `others`."""
+    real = base64.b64decode(record["mark"]["thumbnail"])
+    header, cells, aspect = real[:8], len(real) - 8, record["mark"]["width"] / record["mark"]["height"]
+    columns = min((n for n in range(1, cells + 1) if cells % n == 0), key=lambda n: abs(n * n - cells * aspect))
+    sources = [scaled(load(path)[..., 1], 0.25) for path in others]
+    for _ in range(count):
+        part = cropped(sources[rng.integers(len(sources))], rng.uniform(0.1, 1), *rng.random(2))
+        thumbnail = base64.b64encode(header + resized(part, columns, cells // columns).tobytes()).decode()
+        image = {"cover_sha256": rng.bytes(32).hex(), "pdq": rng.bytes(32).hex()}
+        text = rng.bytes(32).hex()
+        mark = record["mark"] | {"thumbnail": thumbnail, "id": text[:16], "for": f"person {text[16:20]}"}
+        yield record | image | {"id": text[32:], "stego_sha256": text, "mark": mark}
+
+
+def restore(node, records):
+    """Adds records as a restore does, and waits until the node's compactions are over."""
+    while batch := list(itertools.islice(records, RESTORE_BATCH)):
+        lines = "\n".join(map(json.dumps, batch)).encode()
+        status, body = nodes.fetch(f"{node.url}/admin/backup/restore", lines, node.admin_headers(), timeout=120)
+        if status != 200 or json.loads(body)["added"] != len(batch):
+            raise SystemExit(f"cannot add records: {status} {body[:300]}")
+    wait_until_idle(node)
+
+
+def wait_until_idle(node):
+    for _ in range(120):
+        before_s = nodes.cpu_s(node.process.pid)
+        time.sleep(0.5)
+        if nodes.cpu_s(node.process.pid) - before_s < 0.025:
+            return
 
 
 def command(node, *args):
-    """Runs a command of the node's own binary. Returns its CPU time with the node's, and its output."""
+    """Runs a command of the node's own binary. Returns its CPU time with the node's."""
     def cpu_s():
         return nodes.cpu_s(node.process.pid) + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
@@ -55,13 +81,7 @@ def command(node, *args):
     # A trace that names nobody exits with 3.
     if result.returncode not in (0, 3):
         raise SystemExit(f"{line} failed: {result.stdout[-300:]} {result.stderr[-300:]}")
-    return cpu_s() - before_s, result.stdout
-
-
-def trace(node, files, *originals):
-    """Returns the CPU time, and the files in which somebody is named."""
-    seconds, output = command(node, "trace", *files, *(f"--original={path}" for path in originals))
-    return seconds, {line["file"] for line in map(json.loads, output.splitlines()) if named(line)}
+    return cpu_s() - before_s
 
 
 def ratio(large_s, small_s):
@@ -74,7 +94,7 @@ def process_field(node, file, field):
 
 
 def template_record(node):
-    return costs.real_record(node, Client.of(node).mark((graphics.ASSETS / "dandelions.jpg").read_bytes(), "anna"))
+    return real_record(node, Client.of(node).mark((graphics.ASSETS / "dandelions.jpg").read_bytes(), "anna"))
 
 
 def ledger(options, binary, directory):
@@ -82,13 +102,13 @@ def ledger(options, binary, directory):
         small, large = first.nodes[0], second.nodes[0]
         for node, count in ((small, SMALL_COPIES), (large, options.copies)):
             rng = generator(1, "records")
-            costs.restore(node, costs.unrelated_records(template_record(node), count, rng, options.others, 1))
+            restore(node, unrelated_records(template_record(node), count, rng, options.others))
             # The first search builds the detector's tables.
-            trace(node, options.subjects[:1])
+            command(node, "trace", options.subjects[0])
         traces_s, marks_s = collections.Counter(), collections.Counter()
         for photo, node in itertools.product(options.subjects, (small, large)):
-            traces_s[node] += trace(node, [photo])[0]
-            marks_s[node] += command(node, "mark", photo, "--for=bob", f"--out={directory}/{node.http_port}/")[0]
+            traces_s[node] += command(node, "trace", photo)
+            marks_s[node] += command(node, "mark", photo, "--for=bob", f"--out={directory}/{node.http_port}/")
         sizes = f"{options.copies:,} copies against {SMALL_COPIES:,}"
         yield f"first mark of a photo, {sizes}", ratio(marks_s[large], marks_s[small])
         yield "a trace that finds nothing, the same", ratio(traces_s[large], traces_s[small])
@@ -105,7 +125,7 @@ def operations(options, cluster, binary):
         while response.read(1 << 20):
             pass
     yield "a backup: first byte; last byte", f"{first_s:.2f} s; {time.monotonic() - started_s:.1f} s"
-    yield "an erasure", f"{command(node, 'records', 'forget', '--for=anna', '--yes')[0]:.1f} s"
+    yield "an erasure", f"{command(node, 'records', 'forget', '--for=anna', '--yes'):.1f} s"
     stored = sum(path.stat().st_size for path in pathlib.Path(node.data_dir).glob("store/*.sst"))
     yield "on disk after that, for each copy", f"{stored / options.copies / 1000:.1f} kB"
     index = re.search(rb"^stegcluster_image_index_bytes (\d+)", nodes.fetch(f"{node.url}/metrics")[1], re.M)
@@ -113,87 +133,21 @@ def operations(options, cluster, binary):
     node.stop()
     cluster.start(node, binary)
     cluster.wait_healthy()
-    costs.wait_until_idle(node)
+    wait_until_idle(node)
     memory_mib = process_field(node, "status", "RssAnon") / 1024
     yield "a restart: CPU time; memory", f"{nodes.cpu_s(node.process.pid):.1f} s; {memory_mib:.0f} MiB"
 
 
-def fill_directory(options, node, directory, count):
-    """Adds crops of the other photos to the directory, and a record of each to the ledger."""
-    rng, sources, digests = generator(1, directory.name), [load(path) for path in options.others], []
-    for number, source in zip(range(count), itertools.cycle(sources)):
-        file = jpeg(fitted(cropped(source, rng.uniform(0.5, 1), *rng.random(2)), 1920))
-        write(directory / f"crop-{number}.jpg", file)
-        digests.append(hashlib.sha256(file).hexdigest())
-    records = costs.unrelated_records(template_record(node), count, rng, options.others, 1)
-    costs.restore(node, (record | {"cover_sha256": digest} for record, digest in zip(records, digests, strict=True)))
-
-
-def originals(options, binary, directory):
-    with nodes.running(binary) as cluster:
-        node, few, many = cluster.nodes[0], directory / "few", directory / "many"
-        fill_directory(options, node, many, options.originals)
-        (one_s, _), (two_s, traced) = (trace(node, options.subjects[:count], many) for count in (1, 2))
-        if traced:
-            raise SystemExit(f"unmarked photos were traced: {traced}")
-        each = f"{options.originals} originals, for each original"
-        yield f"the first file without a match, {each}", f"{1000 * one_s / options.originals:.0f} ms"
-        yield "each further file without a match, the same", f"{1000 * (two_s - one_s) / options.originals:.0f} ms"
-
-        fill_directory(options, node, few, SMALL_DIRECTORY - SUBJECTS)
-        files = [write(few / photo.name, photo.read_bytes()) for photo in options.subjects]
-        copies = [Client.of(node).mark(file.read_bytes(), "bob") for file in files]
-        seconds = collections.Counter()
-        for file, copy in zip(files, copies, strict=True):
-            leak = write(directory / "leak.jpg", jpeg(scaled(copy.image(), 5 / 8), 70))
-            # The directory comes first, so that only the single original can gain from a cache.
-            for kind, original in (("directory", few), ("file", file)):
-                cost_s, traced = trace(node, [leak], original)
-                if not traced:
-                    raise SystemExit(f"the leak of {file} was not traced with {original}")
-                seconds[kind] += cost_s
-        yield f"a clear leak, {SMALL_DIRECTORY} originals against one", ratio(seconds["directory"], seconds["file"])
-
-
-def recall(options, binary, directory):
-    with nodes.running(binary) as cluster:
-        node, everything = cluster.nodes[0], directory / "originals"
-        files = [write(everything / photo.name, photo.read_bytes()) for photo in options.subjects[:3]]
-        files += [graphics.write(kind, everything, 1) for kind in graphics.KINDS[:2]]
-        fill_directory(options, node, everything, SMALL_DIRECTORY)
-        surroundings = [graphics.ASSETS / "astronaut.png"]
-        alone = set()
-        for file in files:
-            copy = Client.of(node).mark(file.read_bytes(), "bob").image()
-            made = [write(directory / file.stem / kind, leak(copy, generator(1, file.name, kind), surroundings))
-                    for kind, leak in leaks.KINDS.items()]
-            alone |= trace(node, made, file)[1]
-        together = trace(node, sorted(alone), everything)[1]
-        for missed in sorted(alone - together):
-            log(f"the directory misses {missed}")
-        yield "leaks that a directory traces, of those that their original traces", share(len(together), len(alone))
-
-
-SECTIONS = {section.__name__: section for section in (ledger, originals, recall)}
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+", metavar="BINARY")
+    parser.add_argument("binary", metavar="BINARY")
     parser.add_argument("--photos", type=pathlib.Path, required=True, metavar="DIR", help="JPEGs")
-    parser.add_argument("--only", type=subset_of(SECTIONS), default=list(SECTIONS), metavar="A,B", help="sections")
     parser.add_argument("--copies", type=int, default=300_000, help="(default: %(default)s)")
-    parser.add_argument("--originals", type=int, default=200, help="(default: %(default)s)")
     options = parser.parse_args()
     photos = sorted(options.photos.glob("*.jpg"))
     options.subjects, options.others = photos[:SUBJECTS], photos[SUBJECTS:]
-    rows = collections.defaultdict(list)
-    for section, binary in itertools.product(options.only, options.binaries):
-        with tempfile.TemporaryDirectory(prefix="stegcluster-growth-") as directory:
-            for row, cell in SECTIONS[section](options, binary, pathlib.Path(directory)):
-                log(f"{binary}: {row}: {cell}")
-                rows[row].append(cell)
-    print_table("Growth", options.binaries, [[row, *cells] for row, cells in rows.items()])
+    with tempfile.TemporaryDirectory(prefix="stegcluster-growth-") as directory:
+        print_table("Growth", ["result"], ledger(options, options.binary, directory))
 
 
 if __name__ == "__main__":

@@ -6,15 +6,12 @@ import functools
 
 import numpy as np
 
-import costs
 import framing
 import leaks
-from trials import BASELINE_OF, UNSOLVED, is_baseline, is_informed
+from trials import UNSOLVED, is_informed
 
 TITLES = {
-    "baseline": "baseline, blind",
     "blind": "blind",
-    "baseline-original": "baseline with `--original`",
     "original": "with `--original`",
     "plain": "plain, on the sender's machine",
 }
@@ -120,10 +117,8 @@ class Report:
     columns: list
     photos: list
     outcomes: list = dataclasses.field(default_factory=list)
-    # Decibels by format and column.
+    # Decibels by format.
     psnr: dict = dataclasses.field(default_factory=dict)
-    cpu: dict = dataclasses.field(default_factory=dict)
-    load: costs.LoadResult = None
     # The names of the ordinary edits.
     edits: list = dataclasses.field(default_factory=list)
 
@@ -158,25 +153,10 @@ class Report:
         """Counts the leaks that lose a name to the original."""
         if not is_informed(column):
             return ""
-        blind = "baseline" if is_baseline(column) else "blind"
-        names = {(it.section, it.row, it.source): it.right for it in self.real_leaks(blind)}
+        names = {(it.section, it.row, it.source): it.right for it in self.real_leaks("blind")}
         pairs = [(names[key], it.right) for it in self.outcomes
                  if it.column == column and (key := (it.section, it.row, it.source)) in names]
         return pairs and share(sum(informed < blind for blind, informed in pairs), len(pairs))
-
-    def cpu_rows(self):
-        def cell(row, column):
-            if not (cost := self.cpu.get((row, column))):
-                return ""
-            if errors := sum(bool(outcome.error) for outcome in cost.outcomes):
-                return f"{errors} failed"
-            baseline = self.cpu.get((row, BASELINE_OF.get(column)))
-            ratio = f" = {cost.mean_ms / baseline.mean_ms:.2f} ×" if baseline else ""
-            lost = sum(not outcome.is_complete for outcome in cost.outcomes)
-            return f"{cost.mean_ms:.0f} ms{ratio}" + (f", {lost} of {len(cost.outcomes)} not traced" if lost else "")
-
-        rows = dict.fromkeys(row for row, _ in self.cpu)
-        return [[f"CPU, {row}", *(cell(row, column) for column in self.columns)] for row in rows]
 
     def acceptance(self):
         def attack(title, cell, wanted):
@@ -189,7 +169,7 @@ class Report:
             return row.startswith(("chain", "collage")) and row not in SIMPLE_PAIRS
 
         for kind in ("JPEG", "PNG", "graphic"):
-            levels = [mean_and_lowest(self.psnr.get((kind, column))) for column in self.columns]
+            levels = [mean_and_lowest(self.psnr.get(kind))] * len(self.columns)
             yield [f"PSNR of {kind} copies in dB: mean (lowest)", *levels]
         yield attack("uninvolved recipient named, forgeries", wrong, is_forgery)
         yield attack("forgeries reported as `forgery`", reported_as_forgery, is_forgery)
@@ -215,7 +195,6 @@ class Report:
         yield self.row("simulated photos of screens and prints", traced, "leaks", leaks.CAMERA_KINDS.__contains__)
         yield self.row(f"the {len(self.edits)} ordinary edits", traced, "edits")
         yield self.row("names from unmarked images", wrong, "unmarked")
-        yield from self.cpu_rows()
 
     def photos_and_graphics(self, outcomes):
         counts = collections.Counter(outcome.source in self.photos for outcome in outcomes if outcome.is_complete)
@@ -223,8 +202,7 @@ class Report:
 
     def print(self):
         header = [TITLES[column] for column in self.columns]
-        note = "CPU is the node's mean time for an image of 2 megapixels. A ratio compares with the baseline."
-        print_table(f"Acceptance, {len(self.photos)} photos", header, self.acceptance(), note if self.cpu else "")
+        print_table(f"Acceptance, {len(self.photos)} photos", header, self.acceptance())
         note = (
             "A fraction counts the guilty recipients who were named. `wrong` counts leaks for which an uninvolved "
             f'recipient was named. "{UNSOLVED}" is unsolved.'
@@ -237,7 +215,6 @@ class Report:
         print_table("Ordinary edits", header, self.each_row(traced, "edits"))
         print_table("Unmarked images", header, [self.row("responses by `match`", matches, "unmarked")])
         rows = [
-            self.row("the many recipients of one image", innocent_scores, "cpu", costs.CROWD.__eq__),
             self.row("unmarked images", innocent_scores, "unmarked"),
             self.row("uninvolved recipients in attacks", innocent_scores, "attribution"),
             self.row("the framed recipient, without the unsolved forgery", framed_scores, "attribution",
@@ -248,39 +225,22 @@ class Report:
             "leaks of its photo, so there are only about as many independent samples as recipients."
         )
         print_table("Fingerprint scores of innocent recipients", header, rows, note)
-        self.print_load()
         errors = collections.Counter((it.column, it.error[:120]) for it in self.outcomes if it.error)
         rows = [[f"{TITLES[column]}: {error}", f"{count:,}"] for (column, error), count in errors.most_common(20)]
         print_table("Failed requests", ["count"], rows, "A failed request counts as not traced.")
 
-    def print_load(self):
-        if self.load:
-            statuses = sorted(self.load.statuses.items())
-            rows = [
-                [f"peak RSS in MiB (limit {costs.MEMORY_MIB})", ", ".join(f"{mib:.0f}" for mib in self.load.peaks_mib)],
-                ["elections", str(self.load.elections)],
-                *([f"{TITLES[column]}: status {status or 'none'}", str(count)] for (column, status), count in statuses),
-            ]
-            print_table(f"Load: {costs.CLIENTS} clients trace hard leaks", ["three nodes"], rows)
-
     def failures(self):
-        """Returns why the run failed. The baseline cannot fail it."""
-        tested = [outcome for outcome in self.outcomes if not is_baseline(outcome.column)]
-        forged = [it for it in tested if it.column in ("original", "plain") and is_small_forgery(it.row)]
+        """Returns why the run failed."""
+        forged = [it for it in self.outcomes if it.column in ("original", "plain") and is_small_forgery(it.row)]
         real = self.real_leaks("original") + self.real_leaks("plain")
-        solved = [it for it in tested if it.row != UNSOLVED and not it.row.startswith("frame from")]
+        solved = [it for it in self.outcomes if it.row != UNSOLVED and not it.row.startswith("frame from")]
         wrong_count = sum(outcome.is_wrong for outcome in solved)
-        errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)
+        errors = sum(bool(outcome.error) for outcome in self.outcomes)
         checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"),
                   (errors, f"{errors} requests failed"),
                   (sum(it.is_wrong for it in forged) > FRAMED_SHARE_MAX * len(forged), "thumbnails framed too many"),
                   (sum(bool(it.withdrawn) for it in real) > WITHDRAWN_SHARE_MAX * len(real), "too many became leads")]
-        whole = [outcome for column in BASELINE_OF for outcome in self.whole_leaks(column)]
+        whole = [outcome for column in self.columns for outcome in self.whole_leaks(column)]
         partial_count = sum(outcome.is_partial for outcome in whole)
         checks.append((partial_count > PARTIAL_SHARE_MAX * len(whole), "too many were said to be marked only in part"))
-        if self.load:
-            checks += [
-                (self.load.elections, "tracing caused an election"),
-                (max(self.load.peaks_mib) > costs.MEMORY_MIB, "a node exceeded its memory limit"),
-            ]
         return [message for has_failed, message in checks if has_failed]

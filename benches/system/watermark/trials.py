@@ -1,7 +1,6 @@
 """Traces one leak for each column of the tables, and judges the responses."""
 
 import dataclasses
-import json
 import os
 import pathlib
 import re
@@ -10,21 +9,14 @@ import zlib
 
 import numpy as np
 
-import images
 from client import Client, MarkError, named
 
 # This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
-# The columns of the tested binary, each with the column of the older binary that it is compared with.
-BASELINE_OF = {"blind": "baseline", "original": "baseline-original", "plain": "baseline-original"}
-
-
-def is_baseline(column):
-    return column not in BASELINE_OF
 
 
 def is_informed(column):
-    return column in ("original", "baseline-original", "plain")
+    return column != "blind"
 
 
 def log(line):
@@ -34,10 +26,9 @@ def log(line):
 
 @dataclasses.dataclass
 class Build:
-    """A node of one binary, the columns that it fills, and its copies by the path of their original."""
+    """A node, and its copies by the path of their original."""
 
     client: Client
-    columns: list
     copies: dict = dataclasses.field(default_factory=dict)
 
 
@@ -89,7 +80,7 @@ class Outcome:
 
 
 def generator(seed, *names):
-    """Returns a random generator that is the same for each binary."""
+    """Returns a random generator that is the same in each run."""
     return np.random.default_rng([seed, zlib.crc32(repr(names).encode())])
 
 
@@ -123,8 +114,8 @@ def trace(options, client, column, file, originals):
     return client.trace(file, originals if is_informed(column) else ())
 
 
-def run(options, section, builds, source, cases):
-    """Makes each leak once, and traces it on each build. `source` is the path of the image that leaks."""
+def run(options, section, build, source, cases):
+    """Makes each leak once, and traces it for each column. `source` is the path of the image that leaks."""
     outcomes = []
     for case in cases:
         if section != "unmarked" and not re.search(options.rows, case.row):
@@ -133,22 +124,9 @@ def run(options, section, builds, source, cases):
             file, failure = case.make(), None
         except MarkError as error:
             file, failure = None, (0, {"error": str(error)})
-        for build in builds:
-            for column in build.columns:
-                if is_informed(column) and not case.originals:
-                    continue
-                status, response = failure or trace(options, build.client, column, file, case.originals)
-                outcome = judge(section, case, source, column, status, response)
-                outcomes.append(outcome)
-                is_right = outcome.is_in_order if case.row.startswith("chain") else outcome.is_complete
-                if options.save and file and not is_baseline(column) and (outcome.is_wrong or not is_right):
-                    save(options.save / section, case, outcome, file, response)
+        for column in options.columns:
+            if is_informed(column) and not case.originals:
+                continue
+            status, response = failure or trace(options, build.client, column, file, case.originals)
+            outcomes.append(judge(section, case, source, column, status, response))
     return outcomes
-
-
-def save(directory, case, outcome, file, response):
-    directory.mkdir(exist_ok=True)
-    name = re.sub(r"\W+", "-", f"{case.row} {outcome.source.stem}")
-    (directory / (name + images.extension_of(file))).write_bytes(file)
-    facts = {"guilty": outcome.guilty, "originals": list(map(str, case.originals)), "response": response}
-    (directory / f"{name}.{outcome.column}.json").write_text(json.dumps(facts, indent=1))

@@ -7,7 +7,7 @@
 //! | `identity.json` | format, node name, instance, cluster and Raft id |
 //! | `admin.token` | the token for admin requests (`auth::access`) |
 //! | `bootstrap.json` | the cluster's founders, if this node is one |
-//! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
+//! | `cluster.secret` | the secret that authenticates peers (`auth::keyring`) |
 //! | `settings.json` | the node's restrictions, ports and members (`config::saved`) |
 //! | `settings.copy.json` | the same, in case that file is corrupt or lost |
 //! | `store/` | the database |

@@ -1,8 +1,7 @@
 //! Adapts the decoding libraries to one interface: [`read_header`] and [`decode`].
 //!
 //! Each adapter has two such functions, which share no state, so that they can run in different
-//! processes. An adapter rejects every variant that it would decode wrongly. To compare the
-//! adapters with independent decoders, run `benches/system/stego/decoders.py`.
+//! processes. An adapter rejects every variant that it would decode wrongly.
 
 mod bmp_webp;
 #[cfg(feature = "heavy-codecs")]

@@ -1,6 +1,6 @@
 //! Generates the OpenAPI description from the handlers' annotations and the types in `api`.
 //! [`description`] then adds the security requirements and the common error responses, and
-//! rewrites what generators of clients cannot read. `tests/e2e/clients` runs two such generators.
+//! rewrites what generators of clients cannot read.
 
 use std::io::Read;
 use std::sync::LazyLock;

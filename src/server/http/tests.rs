@@ -254,7 +254,6 @@ fn every_reference_in_the_description_resolves() {
     }
 }
 
-/// `tests/e2e/clients` runs real generators. This test finds their known obstacles much sooner.
 #[test]
 fn the_description_avoids_what_generators_cannot_read() {
     let text = description().to_string();

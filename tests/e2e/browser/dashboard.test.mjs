@@ -489,7 +489,6 @@ describe("three nodes", () => {
     });
   });
 
-  // dashboard.bench.mjs checks how soon they are shown.
   test("a killed leader and its successor are shown", async () => {
     const { leader_id: leader } = await cluster.healthy("n1");
     const follower = ["n1", "n2", "n3"].find((id) => id !== leader);

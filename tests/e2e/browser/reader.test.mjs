@@ -1,4 +1,4 @@
-// Compares the reader with `stegcluster extract`, in Chromium and in Firefox. `make reader-test` runs this.
+// Compares the reader with `stegcluster extract`, in Chromium and in Firefox. `make release` runs this.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -212,7 +212,6 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
         });
       });
       await withReader(page, { image: robust, key });
-      // reader.bench.mjs limits the time between two ticks.
       assert.ok((await page.evaluate(() => globalThis.ticksWhileBusy)) > 5);
     });
 

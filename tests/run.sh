@@ -1,0 +1,98 @@
+#!/usr/bin/env bash
+# Runs a suite of tests. The Makefile calls this with Cargo on the PATH, and sets DEV and
+# HUGE_PAGES.
+#
+#   tests/run.sh everyday        make test
+#   tests/run.sh slow            make test-slow
+#   tests/run.sh simulation      make sim
+#   tests/run.sh static BINARY   the step `guide` of make release
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+read -ra dev <<<"${DEV:?run this script through make}"
+read -ra with_huge_pages <<<"env ${HUGE_PAGES:-}"
+target_dir=${CARGO_TARGET_DIR:-target}
+tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
+
+# cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, or
+# with an empty HAS_NEXTEST, the same tests run in `cargo test`.
+if [ -n "${HAS_NEXTEST-$(command -v cargo-nextest)}" ]; then
+  # The extra thread is for tests that mostly wait.
+  threads=$(($(getconf _NPROCESSORS_ONLN) + 1))
+  runner=(cargo nextest run --profile make --test-threads "$threads" "${dev[@]}")
+else
+  runner=(cargo test "${dev[@]}")
+fi
+
+# The tests in tests/cluster that are everyday tests. The others are slow tests, except the ignored
+# ones, which need the static binary.
+main_cluster_tests=(failover:: single_node:: solo::lone_node stego:: watermarks::cropped_copy)
+# These simulate several machines. Without namespaces, the first runs on loopback.
+guide_tests=(deployment_guide::nodes_with_a_list deployment_guide::commands)
+# This test needs packages from PyPI.
+python_test=reader::independent_reader
+
+# The simulation compiles `platform`, `config` and `cluster` again. Two are worth optimising.
+simulation_flags=(--features stegcluster-cluster/simulation --test sim)
+for crate in platform cluster; do
+  for setting in opt-level=2 incremental=true codegen-units=256; do
+    simulation_flags+=(--config "profile.dev.package.stegcluster-$crate.$setting")
+  done
+done
+
+everyday() {
+  local unit_targets=(--lib --examples --test it)
+  echo "test 1/4: compile the tests"
+  "${with_huge_pages[@]}" cargo test "${dev[@]}" --no-run "${unit_targets[@]}" --test cluster
+  echo "test 2/4: unit tests, commands and doc examples"
+  "${with_huge_pages[@]}" "${runner[@]}" "${unit_targets[@]}" -- --skip $python_test
+  # Only two libraries have doc examples. The root package selects the same features as the demo.
+  cargo test --locked --no-default-features \
+    --package stegcluster --package stegcluster-stego --package stegcluster-watermark --doc
+  echo "test 3/4: clusters of real nodes"
+  "${runner[@]}" --test cluster -- "${main_cluster_tests[@]}"
+  echo "test 4/4: the deployment guide's four tests, with the drill"
+  ./tests/with-namespaces.sh "${runner[@]}" --test cluster -- "${guide_tests[@]}"
+}
+
+slow() {
+  local name skips=()
+  echo "test-slow 1/3: docs/read_stego.py"
+  ./tests/python.sh "$target_dir/tmp/reader" tests/it/reader.txt \
+    || echo 'set-up: going on; the test that needs these packages will be skipped'
+  "${runner[@]}" --test it -- $python_test
+  echo "test-slow 2/3: the other tests with real nodes"
+  for name in "${main_cluster_tests[@]}" "${guide_tests[@]}"; do skips+=(--skip "$name"); done
+  "${runner[@]}" --test cluster -- "${skips[@]}"
+  echo "test-slow 3/3: the end-to-end tests, and meanwhile the simulation"
+  # Nothing goes through this pipe. It runs both at once, fails if either fails, and lets Ctrl-C
+  # end both, which a background job would ignore.
+  simulation_in_idle_time >&2 | end_to_end
+}
+
+end_to_end() {
+  local binary=$target_dir/debug/stegcluster
+  echo "end-to-end 1/3: check the responses against the OpenAPI description"
+  ./tests/e2e/api/run.sh "$binary" "$tools_dir"
+  echo "end-to-end 2/3: the dashboard in a browser"
+  ./tests/e2e/browser/run.sh "$binary"
+  echo "end-to-end 3/3: clients without retries"
+  ./tests/e2e/outside/run.sh "$binary"
+}
+
+# The simulation has its own clock, so it can take whatever CPU time the real nodes leave idle.
+simulation_in_idle_time() {
+  echo "simulation: scenarios, mutation tests and ${STEGCLUSTER_SIM_RUNS:-2000} seeds"
+  nice -n 19 "${runner[@]}" "${simulation_flags[@]}"
+}
+
+simulation() { cargo test "${dev[@]}" "${simulation_flags[@]}" -- --nocapture; }
+
+static() {
+  cargo test "${dev[@]}" --no-run --test cluster
+  STEGCLUSTER_TEST_NO_SKIP=1 STEGCLUSTER_TEST_BINARY=$1 \
+    ./tests/with-namespaces.sh "${runner[@]}" --test cluster -- --include-ignored guide::readme \
+    guide::invited commands::every_example deployment_guide::bare laptops::three_laptops "${guide_tests[@]}"
+}
+
+"$@"

@@ -1,4 +1,4 @@
-//! Runs the four tests of the old deployment guide (see docs/MIGRATE.md) on three machines.
+//! Runs the four tests of the old deployment guide (see docs/cluster.md) on three machines.
 
 use stegcluster_api::cluster::ClusterStatus;
 
@@ -180,7 +180,7 @@ fn commands_find_the_node_of_their_machine_even_after_its_crash() {
 
 #[cfg(target_os = "linux")]
 #[test]
-#[ignore = "needs the static binary; `make test-static` runs it"]
+#[ignore = "needs the static binary; `make release` runs it"]
 fn bare_laptops_get_the_program_and_pass_the_four_tests() {
     on_machines(3, &[], |machines| {
         let bare = ["n2", "n3"];

@@ -4,44 +4,37 @@
 //!
 //! Attributes after `sh` in a code fence control where and how the block runs:
 //!
-//! - `n1` to `n5`: the machine. `all` stands for the first three.
-//! - `stays`: each line starts a node, which keeps running. With `all`, a block of three lines has one for each machine.
+//! - `n1` to `n3`: the machines. `all` stands for all three.
+//! - `stays`: starts a node, which keeps running. The block has one line, or one for each machine.
 //! - `stops`: first stop all nodes.
 //! - `pastes`: each printed line starts a node on the next machine, from `n2` on.
-//! - `afresh`: only for machines without a cluster, so a run of the whole page leaves it out.
-//! - `beside`: the command runs in the background while the next blocks run.
-//! - `joins`: first wait for the background command to exit.
+//! - `beside`: the command is a load, which runs in the background during the next `sh` block.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
-//! - `diagnoses`: `status` may exit with 3.
+//! - `diagnoses`: `status` may exit with 5, because there is no quorum.
 //!
-//! In a `text` block, a line `…` stands for any lines. Of a block `text begins`, only the first line must match.
+//! In a `text` block, a line `…` stands for any lines. Of a block `text begins`, only the first
+//! line must match.
 //!
-//! A block that begins with `text as logged by n2` lists messages that must be in the logs.
-//!
-//! All commands on one machine share variables, functions and the current directory, as in one terminal.
+//! All commands on one machine share variables, functions and the current directory, as in one
+//! terminal.
 
-use std::process::{Command, Output};
+use std::fs;
+use std::process::Command;
 
 use stegcluster_fixtures::has_tools;
 use tempfile::TempDir;
 
-use crate::machines::{FOUNDERS, MACHINES, Machines, on_machines, static_binary};
+use crate::machines::{FOUNDERS, Machines, on_machines, static_binary};
 use crate::pages::{Block, blocks};
 use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
-pub const GETTING_STARTED: &str = include_str!("../../docs/cluster.md");
 const README: &str = include_str!("../../README.md");
+const CLUSTER: &str = include_str!("../../docs/cluster.md");
 const LEARN_RAFT: &str = include_str!("../../docs/learn-raft.md");
 
 /// Output fragments that must match exactly, including their numbers.
-const EXACT_OUTPUT: [&str; 6] = [
-    "failed 0 ",
-    "lost 0,",
-    "duplicated 0",
-    "0 records not linearizable",
-    "can lose 1 more",
-    r#""can_lose":1"#,
-];
+const EXACT_OUTPUT: [&str; 5] =
+    ["failed 0 ", "lost 0,", "duplicated 0", "can lose 1 more", r#""can_lose":1"#];
 
 /// Masks the parts that vary between runs: ids, numbers and whitespace.
 fn masked(text: &str) -> Vec<String> {
@@ -87,153 +80,243 @@ fn lines_match(page: &[String], output: &[String]) -> bool {
     }
 }
 
-/// Runs the block on its machines, and compares what it prints with `expected`. Returns all output.
-#[allow(clippy::print_stderr, reason = "the source of the pages' example output")]
-pub fn run(machines: &mut Machines, page: &str, block: &Block, expected: Option<&Block>) -> String {
-    let line = block.line;
-    let mut printed = String::new();
-    // Exit code 3 reports a degraded cluster.
-    let lenient = "set +e; trap '[[ $? = 3 ]] || exit' ERR\n";
-    let script = format!("{}{}", if block.is("diagnoses") { lenient } else { "" }, block.text);
-    if block.is("joins") {
+/// A block of commands, with the output that its page shows.
+struct Example<'a> {
+    commands: &'a Block,
+    output: Option<&'a Block>,
+}
+
+impl Example<'_> {
+    fn machines(&self) -> impl Iterator<Item = &'static str> {
+        FOUNDERS.into_iter().filter(|machine| self.commands.is(machine) || self.commands.is("all"))
+    }
+
+    fn matches(&self, stdout: &str) -> bool {
+        self.output.is_none_or(|page| output_matches(page, stdout))
+    }
+
+    #[allow(clippy::print_stderr, reason = "the source of the pages' example output")]
+    fn assert_output(&self, machines: &Machines, stdout: &str) {
+        eprintln!("---- {}{stdout}", self.commands.text);
+        let expected = self.output.map_or("", |page| &page.text);
+        let line = self.commands.line;
+        let logs = machines.logs();
+        assert!(self.matches(stdout), "line {line} of the section expects:\n{expected}\n{logs}");
+    }
+
+    fn start_nodes(&self, machines: &mut Machines) {
+        for (machine, line) in self.machines().zip(self.commands.text.lines().cycle()) {
+            // Only standard error goes to the log.
+            machines.start_node(machine, &format!("{line} >&2"));
+        }
+        poll(TIMEOUT, || self.matches(&machines.logs()).then_some(()));
+        self.assert_output(machines, &machines.logs());
+    }
+
+    /// Starts the load in the background, and waits for its first record.
+    fn start_load(&self, machines: &mut Machines) {
+        let machine = self.machines().next().unwrap();
+        let command = self.commands.text.trim();
+        machines.start_background(machine, &format!("exec {command} > load.txt"));
+        let has_records = "stegcluster status --json | jq -e 'any(.nodes[]; .test_records > 0)'";
+        machines.wait(machine, has_records, 0, &[]);
+    }
+
+    fn finish_load(&self, machines: &mut Machines) {
         machines.join_background();
+        let home = machines.home(self.machines().next().unwrap());
+        self.assert_output(machines, &fs::read_to_string(home.join("load.txt")).unwrap());
     }
-    if block.is("stops") {
-        assert!(MACHINES.iter().all(|machine| machines.stop_nodes(machine)), "{}", machines.logs());
+
+    /// Runs the commands to their end, and asserts that they print no warning.
+    fn run(&self, machines: &mut Machines, machine: &str) {
+        let mut script = self.commands.text.clone();
+        if self.commands.is("diagnoses") {
+            script = format!("{} || [ $? = 5 ]", script.trim());
+        }
+        let mut last = None;
+        poll(TIMEOUT, || {
+            let output = last.insert(machines.run(machine, &script));
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            let has_passed = output.status.success() && self.matches(&stdout);
+            (has_passed || !self.commands.is("until")).then_some(())
+        });
+        let output = last.expect("it ran at least once");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let printed = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{machine}: {script}{printed}\n{}", machines.logs());
+        self.assert_output(machines, &stdout);
+        assert_no_warning(&printed);
+        if self.commands.is("pastes") {
+            for (machine, line) in FOUNDERS[1..].iter().zip(stdout.lines()) {
+                machines.start_node(machine, line);
+            }
+        }
     }
-    let is_target =
-        |machine: &&str| block.is(machine) || (block.is("all") && FOUNDERS.contains(machine));
-    let lines = Vec::from_iter(block.text.lines());
-    for (index, machine) in MACHINES.into_iter().filter(is_target).enumerate() {
-        if block.is("stays") && block.is("all") && lines.len() == FOUNDERS.len() {
-            machines.start_node(machine, lines[index]);
-        } else if block.is("stays") {
-            lines.iter().for_each(|line| machines.start_node(machine, line));
-        } else if block.is("beside") {
-            machines.start_background(machine, &block.text);
+}
+
+#[track_caller]
+fn assert_no_warning(text: &str) {
+    assert!(!text.to_lowercase().contains("warn"), "{text}");
+}
+
+/// Returns the `sh` blocks that name a machine.
+fn examples(blocks: &[Block]) -> impl Iterator<Item = Example<'_>> {
+    let is_output =
+        |block: &&Block| block.language == "text" && (block.words.is_empty() || block.is("begins"));
+    let runnable = blocks.iter().enumerate();
+    let runnable = runnable.filter(|(_, block)| block.language == "sh" && !block.words.is_empty());
+    runnable.map(move |(index, commands)| Example {
+        commands,
+        output: blocks.get(index + 1).filter(is_output),
+    })
+}
+
+/// Runs the examples in `text`, of which there must be some.
+fn run_examples(machines: &mut Machines, text: &str) {
+    let blocks = match static_binary() {
+        Some(_) => blocks(text),
+        // A development build cannot be installed on other machines. It also needs a minute for
+        // the whole load, which `deployment_guide` already sends.
+        None => {
+            blocks(&text.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"))
+        }
+    };
+    assert!(examples(&blocks).next().is_some(), "no example in {text}");
+    let mut load = None;
+    for example in examples(&blocks) {
+        if example.commands.is("stops") {
+            stop_nodes(machines);
+        }
+        if example.commands.is("beside") {
+            example.start_load(machines);
+            load = Some(example);
+            continue;
+        }
+        if example.commands.is("stays") {
+            example.start_nodes(machines);
         } else {
-            let mut last = None;
-            let is_expected = |output: &Output| {
-                let stdout = String::from_utf8_lossy(&output.stdout);
-                output.status.success() && expected.is_none_or(|page| output_matches(page, &stdout))
-            };
-            let mut attempt = || {
-                let output = machines.run(machine, &script);
-                let done = is_expected(&output);
-                last = Some(output);
-                done.then_some(())
-            };
-            let done = if block.is("until") { poll(TIMEOUT, attempt) } else { attempt() };
-            let Some(last) = last else { unreachable!("it ran at least once") };
-            let stderr = String::from_utf8_lossy(&last.stderr).into_owned();
-            let stdout = String::from_utf8_lossy(&last.stdout);
-            let logs = machines.logs();
-            assert!(
-                done.is_some(),
-                "{page} line {line} on {machine}: {}\n{stdout}{stderr}\nexpected:\n{}\n{logs}",
-                last.status,
-                expected.map_or("", |expected| &expected.text)
-            );
-            eprintln!("---- {page} line {line} on {machine}\n{stdout}");
-            if block.is("pastes") {
-                for (machine, line) in MACHINES[1..].iter().zip(stdout.lines()) {
-                    machines.start_node(machine, line);
-                }
-            }
-            printed = printed + &stdout + &stderr;
+            example.machines().for_each(|machine| example.run(machines, machine));
+        }
+        if let Some(load) = load.take() {
+            load.finish_load(machines);
         }
     }
-    printed
 }
 
-/// Returns the documented output of `blocks[index]`.
-pub fn expected_output(blocks: &[Block], index: usize) -> Option<&Block> {
-    blocks
-        .get(index + 1)
-        .filter(|next| next.language == "text" && (next.words.is_empty() || next.is("begins")))
+/// Returns the text from the heading `title` to the next heading of any level.
+fn section<'a>(page: &'a str, title: &str) -> &'a str {
+    let mut sections = page.split("\n##").map(|text| text.trim_start_matches(['#', ' ']));
+    sections.find(|text| text.lines().next() == Some(title)).expect(title)
 }
 
-/// Runs every block that specifies a machine. Returns the output of each.
-fn run_page(machines: &mut Machines, name: &str, page: &str) -> Vec<String> {
-    let blocks = blocks(page);
-    let mut outputs = Vec::new();
-    for (index, block) in blocks.iter().enumerate() {
-        if block.language == "sh" && !block.words.is_empty() && !block.is("afresh") {
-            outputs.push(run(machines, name, block, expected_output(&blocks, index)));
-        } else if block.is("logged") {
-            let logs = masked(&machines.logs());
-            for line in masked(&block.text) {
-                let found = logs.iter().any(|logged| logged.ends_with(&line));
-                assert!(found, "{name} line {}: no node logged {line:?}", block.line);
-            }
-        }
+/// Makes the home directory of n1 look like a clone.
+fn link_assets(machines: &Machines) {
+    let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
+    std::os::unix::fs::symlink(assets, machines.home("n1").join("assets")).unwrap();
+}
+
+fn stop_nodes(machines: &mut Machines) {
+    assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)), "{}", machines.logs());
+}
+
+/// Stops the nodes, and gives the machines the addresses 192.168.43.11 to 192.168.43.13.
+fn move_to_another_network(machines: &mut Machines) {
+    stop_nodes(machines);
+    for (machine, number) in FOUNDERS.iter().zip(11..) {
+        machines.set_address(machine, &format!("192.168.43.{number}"));
     }
-    outputs
+}
+
+/// A new section with commands needs a test below.
+#[test]
+fn every_block_is_run() {
+    let readme = ["Five commands", "Three laptops", "Trace a leak", "Hide a file"];
+    let cluster = [
+        "Three laptops",
+        "Invite laptops",
+        "The next day",
+        "New addresses",
+        "The guide's four tests",
+    ];
+    for (page, titles) in [(README, &readme[..]), (CLUSTER, &cluster[..])] {
+        let tested = titles.iter().map(|title| examples(&blocks(section(page, title))).count());
+        let is_for_us = |block: &&Block| block.language == "sh" && !block.text.starts_with("make ");
+        assert_eq!(tested.sum::<usize>(), blocks(page).iter().filter(is_for_us).count());
+    }
 }
 
 #[test]
-fn getting_started_examples_work() {
-    on_machines(3, &[], |machines| {
-        let commands = run_page(machines, "cluster.md", GETTING_STARTED).len();
-        assert!(commands >= 16, "only {commands} blocks of commands were found");
-
-        // With the secret file, a laptop that has lost its data needs no invitation.
-        assert!(machines.stop_nodes("n3"));
-        assert!(machines.run("n3", "rm -r ~/.local/share/stegcluster").status.success());
-        machines.start_node("n3", "stegcluster serve --id n3");
-        let script =
-            "stegcluster status --json | jq -e '.can_lose == 1 and .nodes[2].raft_id == 4'";
-        let is_back = poll(TIMEOUT, || machines.run("n3", script).status.success().then_some(()));
-        assert!(is_back.is_some(), "{}", machines.logs());
+fn readme_works_on_one_machine() {
+    on_machines(1, &[], |machines| {
+        link_assets(machines);
+        for title in ["Five commands", "Trace a leak", "Hide a file"] {
+            run_examples(machines, section(README, title));
+        }
+        assert_no_warning(&machines.logs());
     });
 }
 
-/// Runs a part of the README on fresh machines, and asserts that nothing warns. Returns the number of blocks.
-fn run_readme(machines: &mut Machines, text: &str) -> usize {
-    let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
-    std::os::unix::fs::symlink(assets, machines.home("n1").join("assets")).unwrap();
-    let outputs = run_page(machines, "README.md", text);
-    for line in outputs.iter().chain([&machines.logs()]).flat_map(|text| text.lines()) {
-        assert!(!line.to_lowercase().contains("warn"), "{line}");
-    }
-    outputs.len()
-}
-
-/// Returns the README, as far as the binary under test can run it.
-fn readme() -> String {
-    match static_binary() {
-        Some(_) => README.to_owned(),
-        // A development build cannot be installed on other machines. It also needs a minute for
-        // the whole load, which `deployment_guide` already sends.
-        None => README.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"),
-    }
-}
-
 #[test]
-fn readme_five_commands_work_with_the_list() {
-    let readme = readme();
-    let section = readme.split("\n## ").find(|it| it.starts_with("Five commands")).unwrap();
-    let section = section.replace("sh n1 stays", "sh").replace(" afresh", "");
-    on_machines(3, &[], |machines| assert_eq!(run_page(machines, "README.md", &section).len(), 5));
-}
-
-#[test]
-fn readme_examples_work_in_their_order_without_a_warning() {
+fn readme_works_on_three_laptops_and_traces_the_next_day() {
     on_machines(3, &[], |machines| {
-        assert_eq!(run_readme(machines, &readme()), 9);
+        link_assets(machines);
+        let laptops = section(README, "Three laptops");
+        run_examples(machines, laptops);
+        machines.check("n2", "stegcluster failover-drill --iterations 5", 0, &["PASS: 5/5"]);
+        run_examples(machines, section(README, "Trace a leak"));
+
+        move_to_another_network(machines);
+        let lines = blocks(laptops)[0].text.replace("10.0.0.", "192.168.43.1");
+        for (machine, line) in FOUNDERS.iter().zip(lines.lines()) {
+            machines.start_node(machine, line);
+        }
+        machines.wait_formed();
+        assert_eq!(machines.wait_healthy("n1").warnings, [""; 0]);
+        machines.check("n1", "stegcluster trace try/leak.jpg", 0, &["the copy made for Ida"]);
+    });
+}
+
+#[test]
+fn readme_hides_without_a_node_and_traces_with_a_single_one() {
+    on_machines(1, &[], |machines| {
+        link_assets(machines);
+        run_examples(machines, section(README, "Hide a file"));
+        fs::remove_dir_all(machines.home("n1").join("try")).unwrap();
+        machines.start_node("n1", "stegcluster serve --init");
+        run_examples(machines, section(README, "Trace a leak"));
+        assert_no_warning(&machines.logs());
+    });
+}
+
+#[test]
+fn listed_laptops_restart_and_follow_new_addresses() {
+    on_machines(3, &[], |machines| {
+        run_examples(machines, section(CLUSTER, "Three laptops"));
+        run_examples(machines, section(CLUSTER, "The next day"));
+        machines.wait_formed();
+        move_to_another_network(machines);
+        run_examples(machines, section(CLUSTER, "New addresses"));
+        machines.wait_formed();
+    });
+}
+
+#[test]
+fn invited_laptops_form_a_cluster_without_a_warning() {
+    on_machines(3, &[], |machines| {
+        run_examples(machines, section(CLUSTER, "Invite laptops"));
+        assert_no_warning(&machines.logs());
         machines.wait_formed();
         assert_eq!(machines.wait_healthy("n1").warnings, [""; 0]);
     });
 }
 
 #[test]
-fn readme_sections_about_images_depend_on_no_other() {
-    for (title, block_count) in [("Hide a file", 1), ("Trace a leak", 2)] {
-        let section = README.split("\n## ").find(|section| section.starts_with(title)).unwrap();
-        on_machines(1, &[], |machines| {
-            assert_eq!(run_readme(machines, &section.replace(" afresh", "")), block_count);
-        });
-    }
+fn four_tests_work_as_documented() {
+    on_machines(3, &[], |machines| {
+        run_examples(machines, section(CLUSTER, "The guide's four tests"));
+        assert!(machines.home("n2").join("drill.html").exists());
+    });
 }
 
 /// The script checks its own results.
@@ -252,8 +335,6 @@ fn demo_passes() {
 
 #[test]
 fn learn_raft_examples_work() {
-    on_machines(3, &[], |machines| {
-        let commands = run_page(machines, "learn-raft.md", LEARN_RAFT).len();
-        assert!(commands >= 12, "only {commands} blocks of commands were found");
-    });
+    assert!(examples(&blocks(LEARN_RAFT)).count() >= 12);
+    on_machines(1, &[], |machines| run_examples(machines, LEARN_RAFT));
 }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::netns::{Lan, address, in_netns, skip_without_lan};
 use crate::support::{BINARY, Client, Reply, TIMEOUT, free_port, poll, serial_lock};
 
-pub const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 /// The machines of an ordinary cluster.
 pub const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 /// The `photo.jpg` in each home directory.
@@ -52,8 +52,7 @@ pub fn on_network(network: Network, test: impl FnOnce(&mut Machines)) {
     let link = dir.path().join("stegcluster");
     fs::hard_link(&binary, &link).or_else(|_| fs::copy(&binary, &link).map(drop)).unwrap();
 
-    let mut machines =
-        Machines { network, profile: None, dir, nodes: Vec::new(), background: None };
+    let mut machines = Machines { network, dir, nodes: Vec::new(), background: None };
     for machine in &MACHINES[..count] {
         fs::create_dir(machines.home(machine)).unwrap();
         fs::write(machines.home(machine).join("photo.jpg"), PHOTO).unwrap();
@@ -61,7 +60,7 @@ pub fn on_network(network: Network, test: impl FnOnce(&mut Machines)) {
     test(&mut machines);
 }
 
-/// Returns the path of the binary that `make test-static` tests.
+/// Returns the path of the static binary, if the tests run that one.
 pub fn static_binary() -> Option<String> {
     std::env::var("STEGCLUSTER_TEST_BINARY").ok()
 }
@@ -115,8 +114,6 @@ pub struct Ports {
 /// The machines and their processes.
 pub struct Machines {
     network: Network,
-    /// A script that each shell reads first.
-    pub profile: Option<PathBuf>,
     dir: TempDir,
     /// The processes that keep running, each with its machine.
     nodes: Vec<(String, Child)>,
@@ -167,13 +164,9 @@ impl Machines {
     }
 
     pub fn command(&self, machine: &str, script: &str) -> Command {
-        // The machines share a disk, so `cp` does what `scp` would do.
-        let mut script = script.replace("scp ", "cp ");
-        for (index, machine) in MACHINES.iter().enumerate() {
-            let host = format!("10.0.0.{}", &machine[1..]);
-            let dir = self.home(machine).join("stegcluster").display().to_string();
-            script = script.replace(&format!("{host}:stegcluster"), &dir);
-            script = script.replace(&host, &address(index));
+        let mut script = script.to_owned();
+        for index in 0..MACHINES.len() {
+            script = script.replace(&format!("10.0.0.{}", index + 1), &address(index));
         }
         let restore_env = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
         let script = format!("{restore_env}\n{script}");
@@ -195,12 +188,11 @@ impl Machines {
             .env("NO_COLOR", "1")
             .env("no_proxy", "*")
             .env("HOME", self.home(machine))
-            .envs(self.profile.iter().map(|profile| ("BASH_ENV", profile)))
             .stdin(Stdio::null());
         command
     }
 
-    /// Runs `script` as in a terminal: later scripts get its variables, functions and working directory.
+    /// Runs `script` as in a terminal: later scripts get its variables, functions and directory.
     pub fn run(&self, machine: &str, script: &str) -> Output {
         let environment = self.home(machine).join(".environment");
         // `-a` exports every variable, so that `export -p` shows it.
@@ -237,7 +229,8 @@ impl Machines {
         self.check(machine, &format!("timeout {} {line}", TIMEOUT.as_secs()), 2, &[cause])
     }
 
-    /// Repeats `line` until it advises a command that begins with `stegcluster SUBCOMMAND`, and returns that.
+    /// Repeats `line` until it advises a command that begins with `stegcluster SUBCOMMAND`.
+    /// Returns that command.
     #[track_caller]
     pub fn advice(&self, machine: &str, line: &str, subcommand: &str) -> String {
         let start = format!("stegcluster {subcommand}");

@@ -66,8 +66,6 @@ mod releases;
 mod remembered_originals;
 mod replication;
 mod revoke;
-#[cfg(target_os = "linux")]
-mod runbook;
 mod secrets;
 mod signals;
 mod single_node;

@@ -255,8 +255,8 @@ fn every_command_in_the_pages_parses() {
 /// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
 fn runnable_blocks_have_valid_tags() {
-    let machines = ["n1", "n2", "n3", "n4", "n5", "all"];
-    let modes = ["stays", "until", "beside", "joins", "diagnoses", "stops", "pastes", "afresh"];
+    let machines = ["n1", "n2", "n3", "all"];
+    let modes = ["stays", "until", "beside", "diagnoses", "stops", "pastes"];
     for (path, page) in pages() {
         for block in blocks(&page).iter().filter(|block| block.language == "sh") {
             let location = format!("{} line {}", name(&path), block.line);

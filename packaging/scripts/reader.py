@@ -53,7 +53,8 @@ def assemble(module, version):
         "default-src 'none'",
         f"script-src {hash_source(script)} 'wasm-unsafe-eval'",
         f"style-src {hash_source(style)}",
-        # The worker inherits this policy. The only image is the empty icon, which stops a request for one.
+        # The worker inherits this policy. The only image is the empty icon, which stops a request
+        # for one.
         "worker-src blob:",
         "img-src data:",
         "base-uri 'none'",

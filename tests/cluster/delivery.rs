@@ -36,7 +36,8 @@ impl Office {
         office
     }
 
-    /// Prepares a shell script, in which `$S` is the binary. The shell splits no variable into words.
+    /// Prepares a shell script, in which `$S` is the binary. The shell splits no variable into
+    /// words.
     fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("exec 2>&1; IFS=; {script}")]).current_dir(self.dir.path());

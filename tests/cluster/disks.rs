@@ -206,8 +206,8 @@ fn follower_that_lost_synced_writes_rejoins_as_a_new_member() {
     cluster.kill(node);
     let wal = newest_wal(&cluster.nodes[node].data_dir);
     let bytes = fs::read(&wal).unwrap();
-    // The file ends with any number of unsynced writes to the ledger. A record first appears in the Raft
-    // log, which is synced.
+    // The file ends with any number of unsynced writes to the ledger. A record first appears in the
+    // Raft log, which is synced.
     let id = b"before-0025";
     let synced_at = bytes.windows(id.len()).position(|window| window == id).unwrap();
     fs::write(&wal, &bytes[..synced_at]).unwrap();

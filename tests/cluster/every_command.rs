@@ -1,5 +1,5 @@
-//! Rules that hold for every command. The list of commands comes from the binary, so a new command is
-//! tested too. If it has required arguments, add them to [`arguments`].
+//! Rules that hold for every command. The list of commands comes from the binary, so a new command
+//! is tested too. If it has required arguments, add them to [`arguments`].
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -103,7 +103,8 @@ fn start_lying_device(machines: &Machines) -> Arc<Mutex<Vec<String>>> {
     requests
 }
 
-/// Runs all commands that take a token at once, on n1. Asserts that none shows a claim of the device.
+/// Runs all commands that take a token at once, on n1. Asserts that none shows a claim of the
+/// device.
 fn run_cluster_commands(machines: &Machines) -> String {
     let commands =
         commands(|it| it.get_arguments().any(|arg| arg.get_long() == Some("token-file")));
@@ -113,7 +114,8 @@ fn run_cluster_commands(machines: &Machines) -> String {
         let token = "STEGCLUSTER_TOKEN=0123456789abcdef0123";
         script +=
             &format!("(set +e; {token} {line}; echo \"{command}: exit $?\") >{index}.out 2>&1 &\n");
-        // `status` ends before `transfer-leader` starts, because it reports no quorum during an election.
+        // `status` ends before `transfer-leader` starts, because it reports no quorum during an
+        // election.
         if command == "status" {
             script += "wait $!\n";
         }

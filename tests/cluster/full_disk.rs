@@ -1,5 +1,5 @@
-//! Fills a tmpfs under a node. The node must transfer leadership, exit with the cause, lose no data,
-//! and catch up once space is free. `disks` has the tests that need no root.
+//! Fills a tmpfs under a node. The node must transfer leadership, exit with the cause, lose no
+//! data, and catch up once space is free. `disks` has the tests that need no root.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -148,8 +148,8 @@ fn write_until(cluster: &Cluster, except: usize, done: impl Fn() -> bool) {
     panic!("the disk is still not full after many writes");
 }
 
-/// Frees most of the 9 MiB that RocksDB has reserved beyond the end of its write-ahead log. It would
-/// take half a minute of commits to use them up.
+/// Frees most of the 9 MiB that RocksDB has reserved beyond the end of its write-ahead log. It
+/// would take half a minute of commits to use them up.
 #[cfg(target_os = "linux")]
 fn release_preallocation(wal: &Path) {
     use rustix::fs::{FallocateFlags, fallocate};

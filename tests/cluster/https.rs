@@ -147,7 +147,8 @@ fn bench_and_drill_work_with_https_and_tokens() {
     }
 }
 
-/// The nodes share a self-signed certificate that names none of their addresses, not even 127.0.0.1.
+/// The nodes share a self-signed certificate that names none of their addresses, not even
+/// 127.0.0.1.
 #[test]
 fn invitations_work_with_a_secret_file_tokens_and_https() {
     const HANDED_OUT: &str = "handed out the cluster's secret";

@@ -377,7 +377,8 @@ fn laptops_follow_new_addresses_and_a_guest_inherits_no_rights(
     way: WayIn,
 ) {
     let lines = way.form(machines);
-    // Next week, the three addresses have gone round, and everybody repeats their line in another folder.
+    // Next week, the three addresses have gone round, and everybody repeats their line in another
+    // folder.
     stop_founders(machines);
     for (machine, index) in [("n1", 1), ("n2", 2), ("n3", 0)] {
         machines.set_address(machine, &address(index));

@@ -12,8 +12,8 @@ use crate::watermarks::expect_output;
 const DISMISSED: Option<i32> = Some(7);
 const INVITATION_DIGITS: usize = 48;
 
-/// Asserts that the node names the `cause` for which its peers refuse it, and that it acknowledges no
-/// record and hands out no marked copy.
+/// Asserts that the node names the `cause` for which its peers refuse it, and that it acknowledges
+/// no record and hands out no marked copy.
 #[track_caller]
 fn assert_refused(cluster: &Cluster, index: usize, cause: &str) {
     let client = &cluster.nodes[index].client;

@@ -4,7 +4,8 @@
 //!
 //! The partition lasts until both sides have served enough embeds. To make it longer, set a
 //! number of seconds:
-//! `STEGCLUSTER_PARTITION_SECONDS=60 cargo test --no-default-features --test cluster partition:: -- --nocapture`
+//! `STEGCLUSTER_PARTITION_SECONDS=60 cargo test --no-default-features --test cluster partition:: --
+//! --nocapture`
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

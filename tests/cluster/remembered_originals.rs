@@ -1,4 +1,5 @@
-//! Tests that a plain `trace` uses the originals that were marked on this machine, and only where it may.
+//! Tests that a plain `trace` uses the originals that were marked on this machine, and only where
+//! it may.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -65,7 +66,8 @@ fn port_of(cluster: &Cluster) -> u16 {
     cluster.nodes[0].http_port
 }
 
-/// Returns a large photo with `copy` in a small circle. A blind trace finds neither a pattern nor an outline.
+/// Returns a large photo with `copy` in a small circle. A blind trace finds neither a pattern nor
+/// an outline.
 fn poster_with(copy: &RgbImage) -> RgbImage {
     let other = image::load_from_memory(OTHER_PHOTO).unwrap().into_rgb8();
     let mut poster = resize(&other, 1800, 1200, FilterType::Nearest);

@@ -14,7 +14,8 @@ use crate::watermarks::{expect, expect_output};
 
 /// An early solo mode, for tests that do not check the timing.
 pub const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
-/// The default time from the loss of the quorum to solo mode. The simulation checks the upper limit.
+/// The default time from the loss of the quorum to solo mode. The simulation checks the upper
+/// limit.
 const SOLO_AFTER: Duration = Duration::from_secs(5);
 const ISOLATE: &str = r#"{"action":"isolate"}"#;
 const SECRET: &[u8] = b"on my own";

@@ -46,7 +46,8 @@ static SERIAL_LOCK: Mutex<()> = Mutex::new(());
 static CLAIMED_PORTS: Mutex<ClaimedPorts> = Mutex::new(ClaimedPorts::new());
 
 /// Serialises the tests of `cargo test`, which share one process. Hold the guard while a cluster is
-/// running. cargo-nextest gives each test a process, and has its own rules in `.config/nextest.toml`.
+/// running. cargo-nextest gives each test a process, and has its own rules in
+/// `.config/nextest.toml`.
 pub fn serial_lock() -> MutexGuard<'static, ()> {
     SERIAL_LOCK.lock()
 }

@@ -1,6 +1,7 @@
 //! Checks that the committed manual and shell completions match the code.
 //!
-//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it generated`.
+//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it
+//! generated`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -12,8 +12,8 @@ use crate::workspace::Workspace;
 /// These commands run in a supervisor or a container, which reads only their exit code.
 const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
-/// Each flag that several commands have, and words that its help has in all of them. A new command must use
-/// such a flag for the same purpose, or else choose another name.
+/// Each flag that several commands have, and words that its help has in all of them. A new command
+/// must use such a flag for the same purpose, or else choose another name.
 const SHARED_FLAGS: [(&str, &[&str]); 31] = [
     ("allow-outage", &["quorum"]),
     ("bits", &["bits per sample"]),

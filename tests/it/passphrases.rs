@@ -11,7 +11,8 @@ use crate::workspace::Workspace;
 
 const PEM: &str = "-----BEGIN KEY-----\nbWluZQ==\n-----END KEY-----\n";
 const NO_PAYLOAD: &str = "no payload found";
-/// A shell command that waits until the terminal's echo is off. rpassword shows its prompt before that.
+/// A shell command that waits until the terminal's echo is off. rpassword shows its prompt before
+/// that.
 const AWAIT_MUTED: &str = r#"timeout 60 sh -c 'until stty -a <"$(cat terminal)" | grep -q -- " -echo "; do sleep 0.01; done'"#;
 
 #[test]

@@ -1,8 +1,8 @@
 //! Checks that the independent reader in `docs/` extracts what the codec embeds, so that the
 //! documented format matches the code.
 //!
-//! The test needs Python and four packages, which `make test-slow` installs (`tests/python.sh`). If they
-//! are missing, the test is skipped.
+//! The test needs Python and four packages, which `make test-slow` installs (`tests/python.sh`). If
+//! they are missing, the test is skipped.
 
 use std::fs;
 use std::path::{Path, PathBuf};

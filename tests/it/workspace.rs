@@ -32,7 +32,8 @@ impl Workspace {
         fs::write(path, content).unwrap();
     }
 
-    /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EXTRACT` and `$CAPACITY` are the commands.
+    /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EXTRACT` and `$CAPACITY` are
+    /// the commands.
     pub fn command(&self, program: &str) -> Command {
         // The shell splits these variables into words, so they cannot hold a path with a space.
         let bin = Path::new(env!("CARGO_BIN_EXE_stegcluster")).parent().unwrap().display();

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # the caller sets `photo`
 # The checks that the tests of the container and of the Debian package share. The caller defines the
-# function or command `stegcluster`, and sets `photo` to a HEIC file. Files go to the working directory.
+# function or command `stegcluster`, and sets `photo` to a HEIC file. Files go to the working
+# directory.
 
 step() { printf '\n== %s\n' "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
@@ -39,7 +40,8 @@ has_confined_decoder() {
   return 1
 }
 
-# Checks that a node has started with its whole sandbox, and may open enough files: check_start_log TEXT.
+# Checks that a node has started with its whole sandbox, and may open enough files: check_start_log
+# TEXT.
 check_start_log() {
   grep -q 'node started' <<<"$1" || fail "the log does not have the node's start"
   ! grep -E 'sandbox of the image decoders lacks|may open only' <<<"$1" || fail "the node warns"

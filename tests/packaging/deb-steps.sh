@@ -34,8 +34,8 @@ check_hardening() {
   check_sandbox "127.0.0.1:808${1#n}" "$node"
 }
 
-# Other settings also add seccomp filters, so /proc cannot show that SystemCallFilter is in force. This
-# runs chown(2), which only that filter denies, with all settings of the unit.
+# Other settings also add seccomp filters, so /proc cannot show that SystemCallFilter is in force.
+# This runs chown(2), which only that filter denies, with all settings of the unit.
 check_system_call_filter() {
   local drop_in=/run/systemd/system/stegcluster@probe.service.d
   mkdir $drop_in
@@ -138,7 +138,8 @@ stegcluster embed plan.txt --out stego.png
 
 step "7/9 Upgrade to version $(dpkg-deb --field new.deb Version)"
 cp /usr/bin/stegcluster old-binary
-# The two packages have different files cluster.yaml, so dpkg would ask whether to keep the edited one.
+# The two packages have different files cluster.yaml, so dpkg would ask whether to keep the edited
+# one.
 package --force-confold --install new.deb
 ! cmp -s old-binary /usr/bin/stegcluster || fail "both packages have the same binary"
 cmp $config edited.yaml || fail "the upgrade changed the configuration"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Boots Debian with systemd in a container, and runs deb-steps.sh there. `make release` runs this as root.
+# Boots Debian with systemd in a container, and runs deb-steps.sh there. `make release` runs this as
+# root.
 #
 #   tests/packaging/deb.sh DEBIAN OLD.deb NEW.deb
 #

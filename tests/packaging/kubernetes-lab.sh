@@ -3,11 +3,12 @@
 #
 #   tests/packaging/kubernetes-lab.sh BINARY COMMAND...
 #
-# It needs root and cgroup v1. The PATH must have kube-apiserver, kube-scheduler, kube-controller-manager,
-# kubelet and kubectl; `packaging/scripts/setup.sh kubernetes` installs the rest.
+# It needs root and cgroup v1. The PATH must have kube-apiserver, kube-scheduler,
+# kube-controller-manager, kubelet and kubectl; `packaging/scripts/setup.sh kubernetes` installs the
+# rest.
 #
-# The lab has its own network, mounts, processes and cgroups, and cannot write the machine's sysctls. It has
-# no kube-proxy, so only headless services work. dnsmasq stands in for CoreDNS.
+# The lab has its own network, mounts, processes and cgroups, and cannot write the machine's
+# sysctls. It has no kube-proxy, so only headless services work. dnsmasq stands in for CoreDNS.
 set -eu
 hierarchies="cpu cpuacct cpuset memory devices freezer blkio pids systemd unified"
 broken() { echo "SETUP FAILED: $*"; exit 2; }

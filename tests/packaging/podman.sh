@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Gives the calling script a podman of its own, and the temporary directory `work`. Source it first,
-# because it starts the script again in new namespaces. Ports, firewall rules, mounts and images then
-# never reach the host, and all processes end with the script.
+# because it starts the script again in new namespaces. Ports, firewall rules, mounts and images
+# then never reach the host, and all processes end with the script.
 
 if [ $$ != 1 ]; then
   [ "$(id -u)" = 0 ] || { echo "$0 needs root" >&2; exit 2; }

@@ -134,7 +134,8 @@ class Network:
             f"address add {host.address}/24 dev peers",
             f"route add {OBSERVER_ADDRESS} dev observer src {host.address}",
         ])
-        # While the link changes, packets arrive on another device than the one that responses leave by.
+        # While the link changes, packets arrive on another device than the one that responses leave
+        # by.
         accept_all = "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$file; done"
         subprocess.run(host.command(["sh", "-c", accept_all]), check=True)
 
@@ -173,7 +174,8 @@ class Radio:
 
     def __init__(self, link):
         self.link = link
-        # The marked and the unmarked packets of each host that has any, in the order of their turns.
+        # The marked and the unmarked packets of each host that has any, in the order of their
+        # turns.
         self.waiting = collections.OrderedDict()
         self.busy_until = 0
 

@@ -145,7 +145,8 @@ BLACK = ("black", "black")
 STORY = (1080, 1920)
 PHONE = (1170, 2532)
 
-# A channel is a list of steps: a program, a format, the long side, and the program's quality setting.
+# A channel is a list of steps: a program, a format, the long side, and the program's quality
+# setting.
 CHANNELS = {
     "channels": [
         [(pillow, "jpg", 1600, 85)],

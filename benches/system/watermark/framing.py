@@ -13,7 +13,8 @@ from trials import Case
 SMALL_SIDES = (200, 260, 400)
 LARGE_SIDES = (640, 1080)
 TEASER_SIDE = 640
-# The parts that the victim has published: the ends of their rows and of their columns, as shares of the image.
+# The parts that the victim has published: the ends of their rows and of their columns, as shares of
+# the image.
 TEASERS = {
     "a tenth in the centre": ((0.34, 0.66), (0.34, 0.66)),
     "a quarter in a corner": ((0.5, 1), (0, 0.5)),
@@ -28,7 +29,8 @@ def with_thumbnail(base, victim, side, gain=1):
     return base + gain * resized(thumbnail - resized(base, *thumbnail.shape[1::-1]), *base.shape[1::-1])
 
 
-# Each gets the original, the forger's copy, and a function that adds the victim's thumbnail to an image.
+# Each gets the original, the forger's copy, and a function that adds the victim's thumbnail to an
+# image.
 FORGERIES = {
     "own copy": lambda original, own, add: jpeg(add(own), 80),
     "own copy, amplified, 1,280 pixels": lambda original, own, add: jpeg(fitted(add(own, gain=1.5), 1280), 80),

@@ -20,7 +20,8 @@ SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "colla
 FRAMED_SHARE_MAX = 0.1
 # At most this share of the real leaks may lose a name to the check for thumbnails.
 WITHDRAWN_SHARE_MAX = 0.01
-# At most this share of the real leaks may get the remark about a part of the image without deserving it.
+# At most this share of the real leaks may get the remark about a part of the image without
+# deserving it.
 PARTIAL_SHARE_MAX = 0.01
 is_small_forgery = functools.partial(framing.is_forgery_from, framing.SMALL_SIDES)
 is_large_forgery = functools.partial(framing.is_forgery_from, framing.LARGE_SIDES)

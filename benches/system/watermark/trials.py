@@ -11,7 +11,8 @@ import numpy as np
 
 from client import Client, MarkError, named
 
-# This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
+# This image really is made from the framed recipient's copy, so no watermark can clear that
+# recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
 
 
@@ -57,7 +58,8 @@ class Outcome:
     named: list
     innocent_scores: list
     framed_scores: list
-    # How many guilty copies are only leads, although their fingerprints are strong enough for a name.
+    # How many guilty copies are only leads, although their fingerprints are strong enough for a
+    # name.
     withdrawn: int
     # True if the result says that a named copy is only in a part of the image.
     is_partial: bool

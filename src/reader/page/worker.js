@@ -9,7 +9,9 @@ const CANVAS_PIXELS_MAX = 64_000_000;
 const LENGTH_BYTES = 4;
 const ERRNO_NOSYS = 52;
 
-/** Runs a WASI command (preview 1) that only reads `input` and writes. Returns its standard output. */
+/**
+ * Runs a WASI command (preview 1) that only reads `input` and writes. Returns its standard output.
+ */
 function run(module, input) {
   const output = [];
   let unread = input;
@@ -85,7 +87,10 @@ self.onmessage = async ({ data: { module, image, key } }) => {
   postMessage(result, result.secret ? [result.secret.bytes.buffer] : []);
 };
 
-/** Lets the browser decode a format that the module lacks, such as AVIF or HEIC. Returns null if it cannot. */
+/**
+ * Lets the browser decode a format that the module lacks, such as AVIF or HEIC. Returns null if it
+ * cannot.
+ */
 async function decodeToPng(file) {
   try {
     const bitmap = await createImageBitmap(file, { colorSpaceConversion: "none" });

@@ -1,4 +1,5 @@
-//! Compiles the C libraries that tests preload into a node. Every machine that builds RocksDB has `cc`.
+//! Compiles the C libraries that tests preload into a node. Every machine that builds RocksDB has
+//! `cc`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

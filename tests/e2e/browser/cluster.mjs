@@ -43,7 +43,10 @@ export async function until(what, condition, wait_ms = WAIT_MS) {
   }
 }
 
-/** Runs `serve --local 3`. Returns the dashboard's link with its token, and a function that stops it. */
+/**
+ * Runs `serve --local 3`. Returns the dashboard's link with its token, and a function that stops
+ * it.
+ */
 export async function startLocalCluster() {
   const child = spawn(BINARY, ["serve", "--local", "3"], { stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");

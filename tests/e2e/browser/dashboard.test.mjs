@@ -228,7 +228,8 @@ describe("three nodes", () => {
       await page.click(".traced summary");
       assert.ok(await page.isVisible(".traced table"));
       await assertAccessible(page, "a traced image");
-      // The outline must keep the copy upright, so the top left corner of the leak is at the bottom.
+      // The outline must keep the copy upright, so the top left corner of the leak is at the
+      // bottom.
       await leak(true);
       await textIs(page, ".traced dl", /rotated by 90° to the right(?!, as)/);
       const [left, bottom] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
@@ -418,7 +419,8 @@ describe("three nodes", () => {
         assert.equal(await page.locator(result).count(), 0, `${view} after a change`);
       }
       await page.fill("#records-search", "");
-      // Mark would not ask the node again for a copy that it has, and Load has a result even if all requests fail.
+      // Mark would not ask the node again for a copy that it has, and Load has a result even if all
+      // requests fail.
       for (const { view, result, inputs } of forms.filter(({ view }) => !["mark", "load"].includes(view))) {
         await show(page, view);
         if (view === "extract") await page.fill("#extract-pass", "");
@@ -955,8 +957,8 @@ describe("batches and formats", () => {
   const fakeImage = (name) => ({ name, mimeType: "image/jpeg", buffer: Buffer.from(name) });
 
   /**
-   * Responds to `/api/v1/mark` without marking, and returns the requests as `{id, recipient, name}`. A
-   * request for which `isHeld` returns true gets no response.
+   * Responds to `/api/v1/mark` without marking, and returns the requests as
+   * `{id, recipient, name}`. A request for which `isHeld` returns true gets no response.
    */
   async function fakeMarking(page, isHeld = () => false) {
     const requests = [];

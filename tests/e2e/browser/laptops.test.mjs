@@ -1,5 +1,5 @@
-// The dashboard on three simulated laptops, with the guide's addresses. `run.sh` starts this file in a
-// network namespace of its own. That namespace is laptop 2, on which the browser runs.
+// The dashboard on three simulated laptops, with the guide's addresses. `run.sh` starts this file
+// in a network namespace of its own. That namespace is laptop 2, on which the browser runs.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";

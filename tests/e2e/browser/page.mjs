@@ -30,7 +30,8 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
   page.on("pageerror", (error) => errors.push(error.stack));
   page.on("console", (message) => {
     if (message.type() !== "error") return;
-    // Ignore failed requests: a node may be down or reject them, and the page must handle both itself.
+    // Ignore failed requests: a node may be down or reject them, and the page must handle both
+    // itself.
     if (/^Failed to load resource/.test(message.text())) return;
     errors.push(message.text());
   });

@@ -1,4 +1,5 @@
-// Compares the reader with `stegcluster extract`, in Chromium and in Firefox. `make release` runs this.
+// Compares the reader with `stegcluster extract`, in Chromium and in Firefox. `make release` runs
+// this.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -85,7 +86,8 @@ const cases = [
   { image: plain },
   { image: robust, key },
   { image: robust, key: write("pasted", ` F${PASSPHRASE.slice(1)}`) },
-  // The module has no decoder for this format. The file is docs/vectors/robust.jpg, saved by Pillow.
+  // The module has no decoder for this format. The file is docs/vectors/robust.jpg, saved by
+  // Pillow.
   { image: join(import.meta.dirname, "robust.avif"), key: write("horse", "correct horse") },
   { image: await recompress(robust, "received.jpg", "image/jpeg"), key },
   { image: await recompress(robust, "received.webp", "image/webp"), key },

@@ -3,9 +3,9 @@
 # With a second argument, the reader's HTML file, it tests that instead. This also needs Firefox (or
 # FIREFOX=/path/to/it), and Node 20.15 or newer.
 #
-# Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The first
-# run also needs the network, to download the two packages in package-lock.json. If something is
-# missing, the tests are skipped.
+# Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The
+# first run also needs the network, to download the two packages in package-lock.json. If something
+# is missing, the tests are skipped.
 set -eu
 
 absolute() { echo "$(cd "$(dirname "$1")" && pwd)/$(basename "$1")"; }
@@ -45,7 +45,8 @@ echo "browser tests: $("$chromium" --version 2>/dev/null), Node $(node --version
 export STEGCLUSTER="$binary" CHROMIUM="$chromium"
 if [ -z "$reader" ]; then
   node --test --test-reporter=spec dashboard.test.mjs
-  # The simulated laptops need a network of their own. A user without that privilege becomes root of a user namespace.
+  # The simulated laptops need a network of their own. A user without that privilege becomes root of
+  # a user namespace.
   have ip || skip e2e/browser/laptops 'There is no ip (Debian: apt-get install iproute2).'
   for namespaces in -mn -rmn; do
     if unshare "$namespaces" true 2>/dev/null; then

@@ -1,5 +1,6 @@
-// Kills the leader of three nodes, and steps through the dashboard's replay. `screencast.mjs DIR` writes a
-// PNG for each step, and packaging/scripts/screencast.py turns them into docs/failover.gif.
+// Kills the leader of three nodes, and steps through the dashboard's replay. `screencast.mjs DIR`
+// writes a PNG for each step, and packaging/scripts/screencast.py turns them into
+// docs/failover.gif.
 
 import { execFile } from "node:child_process";
 import path from "node:path";

@@ -1,5 +1,5 @@
-// Prompts for an access token when a node requires one. The token is kept for this browser tab only,
-// and goes only to the machine that served this page.
+// Prompts for an access token when a node requires one. The token is kept for this browser tab
+// only, and goes only to the machine that served this page.
 
 import { byId, h } from "./dom.js";
 import { isOwnMachine, state } from "./state.js";
@@ -80,8 +80,8 @@ function showButton() {
 }
 
 /**
- * Waits until the user has given a token. The dialog opens once automatically, and then whenever the
- * user presses the button.
+ * Waits until the user has given a token. The dialog opens once automatically, and then whenever
+ * the user presses the button.
  */
 export async function waitForToken() {
   const button = byId("enter-token");

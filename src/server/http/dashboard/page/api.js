@@ -12,7 +12,10 @@ import { bytes, sentence } from "./format.js";
 export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
 const WATCH_INTERVAL_MS = 250;
 
-/** The words for each remedy that a warning or an error may have. They name the controls of this page. */
+/**
+ * The words for each remedy that a warning or an error may have. They name the controls of this
+ * page.
+ */
 const REMEDIES = {
   keep_location: "set Metadata to All to keep it",
   remove_location: "set Metadata to “No location” to remove it, and also the camera data and the thumbnail",
@@ -34,7 +37,9 @@ export const warningText = (warning) => sentence(withRemedy(warning.message ?? w
 export const warningNotes = (warnings) => warnings.map((warning) => note("warn", ...prose(warningText(warning))));
 
 class ApiError extends Error {
-  /** @param {string|null} node the node that reports the problem, or null if this page has found it. */
+  /**
+   * @param {string|null} node the node that reports the problem, or null if this page has found it.
+   */
   constructor(node, { error, code = "", remedy }, status = 0) {
     super(withRemedy(error ?? `status ${status}`, remedy));
     this.node = node;
@@ -42,7 +47,9 @@ class ApiError extends Error {
     this.code = code;
   }
 
-  /** True if the cause is not in the request's files: the cluster is unavailable, or denies access. */
+  /**
+   * True if the cause is not in the request's files: the cluster is unavailable, or denies access.
+   */
   get isTransient() {
     return this.code === "unreachable" || [401, 403, 429, 503].includes(this.status);
   }
@@ -59,9 +66,10 @@ function proxyError(node, status) {
 /**
  * Sends a request and returns its successful response, whose `node` names the node that responded.
  *
- * @param {object} options `node`: use this node, which may be on another machine, so send it nothing
- *   private; `admin`: needs the admin token; `why`: the reason to show in the token prompt; `isLost`: returns true
- *   if the request should stop waiting for its node; all others are passed to `fetch`.
+ * @param {object} options `node`: use this node, which may be on another machine, so send it
+ *   nothing private; `admin`: needs the admin token; `why`: the reason to show in the token prompt;
+ *   `isLost`: returns true if the request should stop waiting for its node; all others are passed
+ *   to `fetch`.
  */
 export async function request(path, { node = ownNode(), ...init } = {}) {
   if (init.body instanceof FormData) checkFiles(path, init.body);

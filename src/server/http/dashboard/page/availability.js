@@ -1,5 +1,5 @@
-// Offers only what can work. The situation is a set of classes on the root element, by which the style
-// sheet hides parts of the page. Buttons whose request would fail are disabled.
+// Offers only what can work. The situation is a set of classes on the root element, by which the
+// style sheet hides parts of the page. Buttons whose request would fail are disabled.
 
 import { byId, setAttr, setText } from "./dom.js";
 import { currentView, refreshView } from "./router.js";

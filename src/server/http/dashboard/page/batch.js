@@ -1,5 +1,5 @@
-// Makes a watermarked copy of each image for each recipient, unless this page has that copy already.
-// This module does not use the document. Start at `Batch.run`.
+// Makes a watermarked copy of each image for each recipient, unless this page has that copy
+// already. This module does not use the document. Start at `Batch.run`.
 
 import { fileDigest, requestJson } from "./api.js";
 import { fromBase64 } from "./image.js";
@@ -23,7 +23,10 @@ export class Batch {
   constructor(files, recipients, options) {
     this.options = options;
     this.files = files;
-    /** For each recipient, `slots` has a `{file, key}` for each readable image, and `copies` the finished ones. */
+    /**
+     * For each recipient, `slots` has a `{file, key}` for each readable image, and `copies` the
+     * finished ones.
+     */
     this.rows = recipients.map((recipient) => ({ recipient, slots: [], copies: [] }));
     /** `{file, names, error}`: the copies of `file` for `names` failed with this error. */
     this.failures = [];
@@ -41,7 +44,9 @@ export class Batch {
     return this.failures.reduce((sum, failure) => sum + failure.names.length, 0);
   }
 
-  /** Reads the images, and finds the copies that exist already. Calls `onFile` before each image. */
+  /**
+   * Reads the images, and finds the copies that exist already. Calls `onFile` before each image.
+   */
   async plan(signal, onFile) {
     const keys = await storedKeys();
     for (const key of stored.keys()) if (!keys.has(key)) stored.delete(key);
@@ -63,8 +68,8 @@ export class Batch {
   }
 
   /**
-   * Makes the missing copies one by one. Goes image by image, because the node caches the image that
-   * it marked last. Throws an error that no other copy could avoid.
+   * Makes the missing copies one by one. Goes image by image, because the node caches the image
+   * that it marked last. Throws an error that no other copy could avoid.
    *
    * @param {{stop: AbortSignal, abort: AbortSignal}} signals `stop` lets the current copy finish.
    * @param {(file: File, recipient: object) => void} onCopy is called before each request.
@@ -114,7 +119,9 @@ export class Batch {
     stored.set(key, { key, original: file.name, type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
   }
 
-  /** Stores a copy. If the storage is full, deletes the copies of earlier batches and tries again. */
+  /**
+   * Stores a copy. If the storage is full, deletes the copies of earlier batches and tries again.
+   */
   async store(key, blob) {
     try {
       await storeCopy(key, blob);
@@ -131,7 +138,10 @@ export class Batch {
   }
 }
 
-/** Asks the ledger whether it still names the copy's recipient. It may be another one by now, or have erased the name. */
+/**
+ * Asks the ledger whether it still names the copy's recipient. It may be another one by now, or
+ * have erased the name.
+ */
 async function isTraceable({ record }, signal) {
   try {
     const present = await requestJson(`/api/v1/records/${record.id}`, { signal });

@@ -1,5 +1,6 @@
-// The table of nodes. Its log has each node's newest entries as boxes, in one column for each index.
-// A box shows the entry's term and whether the node knows that it is committed, but never its content.
+// The table of nodes. Its log has each node's newest entries as boxes, in one column for each
+// index. A box shows the entry's term and whether the node knows that it is committed, but never
+// its content.
 
 import { byId, h } from "./dom.js";
 import { NONE, millis, number } from "./format.js";
@@ -12,7 +13,10 @@ const WIDE_LOG_COLUMNS = 4;
 const TERM_COLORS = 7;
 const ROLE_TONES = { Leader: "leader", Candidate: "warn" };
 
-/** Returns the newest indexes, and the last one of each log, so that a node that is far behind stays visible. */
+/**
+ * Returns the newest indexes, and the last one of each log, so that a node that is far behind stays
+ * visible.
+ */
 function shownIndexes(logs) {
   const indexes = new Set(logs.flatMap((log) => log.slice(-1).map(({ index }) => index)));
   const top = Math.max(-1, ...indexes);
@@ -57,7 +61,10 @@ function row(node, indexes) {
   );
 }
 
-/** Replaces only the children of `element` that differ, so that a selection or a tooltip in the others lasts. */
+/**
+ * Replaces only the children of `element` that differ, so that a selection or a tooltip in the
+ * others lasts.
+ */
 function update(element, children) {
   if (element.children.length !== children.length) return element.replaceChildren(...children);
   for (const [index, child] of children.entries()) {

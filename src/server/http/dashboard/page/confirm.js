@@ -3,8 +3,10 @@
 import { byId } from "./dom.js";
 
 /**
- * @param {{title, text, action, options: [value, text][]}} prompt `options` are durations to choose from.
- * @returns {Promise<string|null>} null if the user cancels; else the chosen value, or "" if there were no options.
+ * @param {{title, text, action, options: [value, text][]}} prompt `options` are durations to choose
+ *   from.
+ * @returns {Promise<string|null>} null if the user cancels; else the chosen value, or "" if there
+ *   were no options.
  */
 export function confirm({ title, text, action, options }) {
   const dialog = byId("confirm-dialog");

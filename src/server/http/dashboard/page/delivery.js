@@ -1,5 +1,5 @@
-// Decides what each recipient gets: the names of the copies, the ZIP files and the manifest. Start at
-// `deliveries`.
+// Decides what each recipient gets: the names of the copies, the ZIP files and the manifest. Start
+// at `deliveries`.
 
 import { makeZip } from "./client-zip.min.js";
 import { loadCopy } from "./storage.js";
@@ -22,7 +22,8 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 /**
  * Returns a `Delivery` for each recipient.
  *
- * @param {{recipient, copies: {original: string, type: string}[]}[]} rows the finished copies of each recipient.
+ * @param {{recipient, copies: {original: string, type: string}[]}[]} rows the finished copies of
+ *   each recipient.
  */
 export function deliveries(rows, imageCount) {
   if (imageCount > 1) return rows.map((row) => zipDelivery(row, imageCount));
@@ -47,7 +48,10 @@ function zipDelivery({ recipient, copies }, imageCount) {
 
 const safeName = (name) => [...name.normalize()].slice(0, RECIPIENT_CHARS_MAX).join("").replace(/[^\p{L}\p{N}\-_.@+]/gu, "_");
 
-/** Returns the original's name as `{stem, extension}`, with `suffix` and the extension of the copy's format. */
+/**
+ * Returns the original's name as `{stem, extension}`, with `suffix` and the extension of the copy's
+ * format.
+ */
 function copyName({ original, type }, suffix) {
   const portable = original.normalize().replace(/[\p{Cc}/\\:*?"<>|]/gu, "_");
   const [, base, oldExtension = ""] = /^\.*(.*?)(?:\.([^.]*))?$/s.exec(portable);
@@ -76,8 +80,9 @@ function uniqueNames(wanted) {
 // ---- Files to download ----
 
 /**
- * Returns a CSV field (RFC 4180). An apostrophe keeps a spreadsheet from running it as a formula, even
- * if that splits the row at semicolons or tabs. `as_text` in the command's `manifest.rs` does the same.
+ * Returns a CSV field (RFC 4180). An apostrophe keeps a spreadsheet from running it as a formula,
+ * even if that splits the row at semicolons or tabs. `as_text` in the command's `manifest.rs` does
+ * the same.
  */
 function csvField(text) {
   const inert = text.replace(/[^;\t\r\n]+/g, (part) => (/^[\s"']*[=+\-@]/.test(part) ? `'${part}` : part));
@@ -93,10 +98,16 @@ export function manifestFile(all) {
   return { name: MANIFEST_NAME, blob: new Blob([text], { type: "text/csv" }) };
 }
 
-/** Returns the stored copies of a delivery as `{name, input}`. Throws a `StorageError` if one is lost. */
+/**
+ * Returns the stored copies of a delivery as `{name, input}`. Throws a `StorageError` if one is
+ * lost.
+ */
 const load = ({ files }) => Promise.all(files.map(async ({ name, copy }) => ({ name, input: await loadCopy(copy.key) })));
 
-/** Returns a ZIP of `{name, input}` entries. A browser keeps a large blob on its disk, which may be full. */
+/**
+ * Returns a ZIP of `{name, input}` entries. A browser keeps a large blob on its disk, which may be
+ * full.
+ */
 async function zip(entries) {
   try {
     return await new Response(makeZip(entries), { headers: { "Content-Type": "application/zip" } }).blob();
@@ -105,7 +116,10 @@ async function zip(entries) {
   }
 }
 
-/** Returns one recipient's file as `{name, blob}`. Throws if a copy is lost, or if there is no space. */
+/**
+ * Returns one recipient's file as `{name, blob}`. Throws if a copy is lost, or if there is no
+ * space.
+ */
 export async function recipientFile(delivery) {
   const copies = await load(delivery);
   return { name: delivery.name, blob: delivery.isZip ? await zip(copies) : copies[0].input };

@@ -32,7 +32,10 @@ function populate(element, props, children) {
   return element;
 }
 
-/** Sets an element's text, but only if it differs: each change would alert screen readers and observers. */
+/**
+ * Sets an element's text, but only if it differs: each change would alert screen readers and
+ * observers.
+ */
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -59,7 +62,10 @@ export function cssColor(name, alpha = 1) {
 
 export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-/** Returns a description list of `[name, value]` pairs, without those whose value is missing. A value may be an element. */
+/**
+ * Returns a description list of `[name, value]` pairs, without those whose value is missing. A
+ * value may be an element.
+ */
 export function facts(pairs) {
   const present = pairs.filter(([, value]) => value !== null && value !== undefined);
   return h("dl", {}, ...present.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
@@ -71,16 +77,25 @@ export const prose = (text) => text.split(/`([^`]*)`/).map((part, index) => (ind
 /** Returns a coloured paragraph. `tone` is "good", "warn", "bad" or "". */
 export const note = (tone, ...content) => h("p", { class: `message ${tone}`, role: tone === "bad" ? "alert" : null }, ...content);
 
-/** Returns a paragraph that says which `action` has failed, and why. The error's message has the advice. */
+/**
+ * Returns a paragraph that says which `action` has failed, and why. The error's message has the
+ * advice.
+ */
 export function errorNote(action, error) {
   const where = error.node ? `${error.node} reports: ` : "";
   return note("bad", h("strong", {}, `Could not ${action}. `), where, ...prose(sentence(error.message)));
 }
 
-/** Shows the end of a record id. Its start is a time, which many records share. The tooltip shows the full id. */
+/**
+ * Shows the end of a record id. Its start is a time, which many records share. The tooltip shows
+ * the full id.
+ */
 export const shortId = (id) => h("code", { title: id }, id.length > SHORT_ID_CHARS ? `…${id.slice(-SHORT_ID_CHARS)}` : id);
 
-/** Shows a full id, or a digest that is shortened to `shown` characters. The tooltip shows the full text. */
+/**
+ * Shows a full id, or a digest that is shortened to `shown` characters. The tooltip shows the full
+ * text.
+ */
 export function code(text, shown = text.length) {
   return h("code", { title: text }, text.slice(0, shown) + (shown < text.length ? "…" : ""));
 }

@@ -1,5 +1,5 @@
-// A drop zone: a file input that also accepts files dropped or pasted on it. Every change of its files
-// sends an `input` event to its form.
+// A drop zone: a file input that also accepts files dropped or pasted on it. Every change of its
+// files sends an `input` event to its form.
 
 import { h, setText } from "./dom.js";
 import { showImage } from "./image.js";
@@ -7,10 +7,14 @@ import { bytes, plural, shortList } from "./format.js";
 
 /** A browser tells the type by the name. If that says nothing, the node looks at the content. */
 const mayBeImage = (file) => /^(image\/|application\/(pdf|octet-stream)$|$)/.test(file.type);
-/** A folder also has sidecar files and caches, which have no type either. So there the name decides. */
+/**
+ * A folder also has sidecar files and caches, which have no type either. So there the name decides.
+ */
 const IMAGE_NAME = /\.(avif|bmp|gif|hei[cf]|jfif|jpe?g?|jxl|png|tiff?|webp)$/i;
 
-/** Returns the files in a dropped `FileSystemEntry` and in its subfolders, except for hidden ones. */
+/**
+ * Returns the files in a dropped `FileSystemEntry` and in its subfolders, except for hidden ones.
+ */
 async function filesBelow(entry) {
   if (entry.isFile) return [await new Promise((resolve, reject) => entry.file(resolve, reject))];
   const reader = entry.createReader();
@@ -27,8 +31,9 @@ async function filesBelow(entry) {
 
 export class DropZone {
   /**
-   * @param {HTMLElement} zone a `.drop` with an `input[type=file]`, `.drop-title`, `.drop-name` and perhaps
-   *   `img`. If the input has the attribute `multiple`, the zone takes several images and folders.
+   * @param {HTMLElement} zone a `.drop` with an `input[type=file]`, `.drop-title`, `.drop-name` and
+   *   perhaps `img`. If the input has the attribute `multiple`, the zone takes several images and
+   *   folders.
    */
   constructor(zone) {
     this.zone = zone;

@@ -34,7 +34,10 @@ let embedId = newId();
 /** Returns the chosen file, or else the typed message as a file, or null. */
 const secretFile = () => secret.file ?? (typed.value ? new File([typed.value], "message.txt") : null);
 const isEncrypted = () => form.elements.passphrase.value !== "";
-/** Returns the fields of a request that the menu of methods stands for: `method` and `bits`, or `robust`. */
+/**
+ * Returns the fields of a request that the menu of methods stands for: `method` and `bits`, or
+ * `robust`.
+ */
 const methodFields = () => Object.fromEntries(new URLSearchParams(form.elements.method.value));
 
 // ---- Capacity ----
@@ -47,7 +50,10 @@ function requestCapacity(query) {
   return requestJson("/api/v1/capacity", { method: "POST", body });
 }
 
-/** Returns the capacity of the present cover. Uploads the cover only once for each query, unless that fails. */
+/**
+ * Returns the capacity of the present cover. Uploads the cover only once for each query, unless
+ * that fails.
+ */
 function capacityOfCover() {
   const query = methodFields().robust ? "robust=true" : `encrypted=${isEncrypted()}`;
   if (!capacities.has(query)) {
@@ -157,8 +163,8 @@ function resultName(coverName, format) {
 }
 
 /**
- * Returns figures of the changes, and of `original` if the user has chosen one. The node compares the
- * images, because browsers decode JPEG files slightly differently.
+ * Returns figures of the changes, and of `original` if the user has chosen one. The node compares
+ * the images, because browsers decode JPEG files slightly differently.
  */
 async function compare(original, stego, { width, height, channels }, signal) {
   const body = new FormData();

@@ -1,5 +1,5 @@
-// The menu on each node of the diagram: it injects a fault, ends one, or transfers leadership. A command
-// goes to the own node, which forwards it. Start at `faultMenu`.
+// The menu on each node of the diagram: it injects a fault, ends one, or transfers leadership. A
+// command goes to the own node, which forwards it. Start at `faultMenu`.
 
 import { newId, request } from "./api.js";
 import { confirm } from "./confirm.js";
@@ -32,7 +32,10 @@ const FAULTS = {
   },
 };
 
-/** Sends an admin command, and then calls `done`. The verdict shows its effect, so a success has no message. */
+/**
+ * Sends an admin command, and then calls `done`. The verdict shows its effect, so a success has no
+ * message.
+ */
 function sendAdmin(action, path, body, done = () => {}) {
   // The request gets no signal: a later command must not cancel it.
   outcome.run(action, async () => {
@@ -43,7 +46,10 @@ function sendAdmin(action, path, body, done = () => {}) {
   });
 }
 
-/** Gives an isolated leader an entry that it cannot commit. It accepts one only until it notices its isolation. */
+/**
+ * Gives an isolated leader an entry that it cannot commit. It accepts one only until it notices its
+ * isolation.
+ */
 function sendTestWrite(node) {
   // The write is meant to fail. If it succeeds, its test record expires.
   request("/api/commit", { method: "POST", node, headers: { "X-Test-Run": newId() } }).catch(() => {});
@@ -52,7 +58,8 @@ function sendTestWrite(node) {
 async function inject(action, node) {
   const { name, text, field, seconds } = FAULTS[action];
   const options = seconds.map((s) => [String(s * 1000), `${s} s`]);
-  // Only the node itself reports its isolation. Without its stream, the page could not offer Restore.
+  // Only the node itself reports its isolation. Without its stream, the page could not offer
+  // Restore.
   const isWatched = action === "isolate" && reachable().includes(node);
   if (isWatched) options.push(["", "until it is restored"]);
   const getsWrite = isWatched && state.leader.id === node;
@@ -81,8 +88,8 @@ function closeMenu(target) {
 }
 
 /**
- * Returns the menu of the node `name`, and a function that adapts it to the node's status. It is a split
- * button: the likeliest action needs one click, and an arrow opens the others.
+ * Returns the menu of the node `name`, and a function that adapts it to the node's status. It is a
+ * split button: the likeliest action needs one click, and an arrow opens the others.
  */
 export function faultMenu(name) {
   const button = (label, click, style) => h("button", { type: "button", class: style, "aria-label": `${label} ${name}`, click }, label);

@@ -6,7 +6,10 @@ const NAMES_SHOWN = 3;
 export const number = (n) => Math.round(n).toLocaleString("en");
 export const plural = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 
-/** Returns `text` as a sentence. Only a plain word gets a capital letter, not a name such as n1 or a.jpg. */
+/**
+ * Returns `text` as a sentence. Only a plain word gets a capital letter, not a name such as n1 or
+ * a.jpg.
+ */
 export function sentence(text) {
   const whole = text.replace(/^[a-z](?=[a-z]*[ ,:;’'])/, (letter) => letter.toUpperCase());
   return /[.!?]$/.test(whole) ? whole : `${whole}.`;

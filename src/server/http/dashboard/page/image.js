@@ -108,7 +108,10 @@ export const downloadLink = (id, label, blob, name) => showBlob(h("a", { id, cla
 
 const urls = new WeakMap();
 
-/** Shows `blob` in an `img`, or links to it from an `a`. Frees the element's previous blob, and returns the element. */
+/**
+ * Shows `blob` in an `img`, or links to it from an `a`. Frees the element's previous blob, and
+ * returns the element.
+ */
 export function showBlob(element, blob) {
   const old = urls.get(element);
   if (old) URL.revokeObjectURL(old);
@@ -121,7 +124,8 @@ export function showBlob(element, blob) {
 }
 
 /**
- * Shows a user's file in an image element, and calls `loaded(false)` if the browser cannot decode it.
+ * Shows a user's file in an image element, and calls `loaded(false)` if the browser cannot decode
+ * it.
  */
 export function showImage(element, blob, loaded) {
   element.onload = () => loaded(true);

@@ -20,7 +20,10 @@ const outcome = new Outcome(byId("bench-outcome"), { form, worksOnAnyNode: true 
 
 // ---- Requests ----
 
-/** Sends a request of `run`. It fails as soon as its node is known to be down, as that of a real client would. */
+/**
+ * Sends a request of `run`. It fails as soon as its node is known to be down, as that of a real
+ * client would.
+ */
 function post(path, node, run, init) {
   return request(path, { node, signal: run.signal, isLost: () => !reachable().includes(node), method: "POST", ...init });
 }
@@ -106,7 +109,9 @@ function makeCharts(signal) {
   };
 }
 
-/** Adds what has happened since the counts `before` to the charts, and returns the present counts. */
+/**
+ * Adds what has happened since the counts `before` to the charts, and returns the present counts.
+ */
 function tick(run, charts, before) {
   const t_s = (performance.now() - run.started) / 1000;
   const s = Math.max(t_s - before.t_s, 0.001);

@@ -1,5 +1,5 @@
-// The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the downloads
-// (`delivery.js`). Start at `mark`.
+// The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the
+// downloads (`delivery.js`). Start at `mark`.
 
 import { warningText } from "./api.js";
 import { Batch } from "./batch.js";
@@ -13,7 +13,10 @@ import { recordLine } from "./records.js";
 import { cleanStorage, loadCopy } from "./storage.js";
 import { bytes, number, plural, shortList } from "./format.js";
 
-/** After Stop, the current copy may take this long. Its record may exist already, so it is worth a wait. */
+/**
+ * After Stop, the current copy may take this long. Its record may exist already, so it is worth a
+ * wait.
+ */
 const STOP_GRACE_MS = 3000;
 const ADVICE = "Send each recipient only their own file. The ZIP with everything and the manifest name all recipients, so keep them to yourself.";
 
@@ -21,7 +24,10 @@ const form = byId("mark-form");
 const outcome = new Outcome(byId("mark-outcome"), { form });
 const images = new DropZone(byId("mark-image"));
 
-/** The last batch, or null. Its copies outlast a change of the form: the same input shows them again. */
+/**
+ * The last batch, or null. Its copies outlast a change of the form: the same input shows them
+ * again.
+ */
 let latest = null;
 
 // ---- Running a batch ----
@@ -36,7 +42,10 @@ async function mark({ signal, progress, show }) {
   show(...(await result(batch, failure)));
 }
 
-/** Makes the missing copies, and shows the progress. Returns a note on the error that ended the batch early, or null. */
+/**
+ * Makes the missing copies, and shows the progress. Returns a note on the error that ended the
+ * batch early, or null.
+ */
 async function runBatch(batch, show) {
   const stop = new AbortController();
   const abort = new AbortController();
@@ -78,7 +87,10 @@ async function result(batch, failure) {
   const rows = all.map((delivery) => recipientRow(delivery, batch.files.length));
   // The copies are in the browser, so they can be saved even if the node is gone.
   const downloading = new Outcome(h("div"), { worksOnAnyNode: true });
-  /** Returns a button that saves the file from `make`. That file has the copies of the deliveries in `included`. */
+  /**
+   * Returns a button that saves the file from `make`. That file has the copies of the deliveries in
+   * `included`.
+   */
   const downloadButton = (label, props, make, included) => {
     const click = () =>
       downloading.run("prepare the download", async ({ progress, show }) => {
@@ -155,7 +167,10 @@ function summary({ copies, total, failed }) {
   return h("p", { id: "mark-summary", class: `message ${tone}` }, parts.filter(Boolean).join(" "));
 }
 
-/** Returns a figure of the first copy, with a button that flips to its original. Returns null if the copy is lost. */
+/**
+ * Returns a figure of the first copy, with a button that flips to its original. Returns null if the
+ * copy is lost.
+ */
 async function comparison(batch) {
   const { recipient, slots, copies } = batch.rows.find((row) => row.copies.length);
   const [{ key }] = copies;

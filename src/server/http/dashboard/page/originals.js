@@ -15,7 +15,10 @@ const SKIP_REASONS = {
   unreadable: "changed, moved or deleted since it was chosen",
 };
 
-/** @typedef {{file: File, isStale: boolean, signal: AbortSignal, progress: (text: string) => void}} Query */
+/**
+ * @typedef {{file: File, isStale: boolean, signal: AbortSignal, progress: (text: string) => void}}
+ *   Query
+ */
 
 /**
  * Traces `query.file` with those of `files` from which copies were marked.
@@ -69,7 +72,10 @@ async function findOriginals(query, files) {
 
 const pixelDigests = new WeakMap();
 
-/** Returns the digest that a change of metadata leaves the same, or null if the node cannot read the image. */
+/**
+ * Returns the digest that a change of metadata leaves the same, or null if the node cannot read the
+ * image.
+ */
 async function pixelDigest(file, { signal }) {
   if (pixelDigests.has(file)) return pixelDigests.get(file);
   const body = new FormData();
@@ -83,7 +89,10 @@ async function pixelDigest(file, { signal }) {
   return pixelDigests.get(file);
 }
 
-/** Asks the ledger whether the file with this SHA-256 or pixel digest is an "original", a marked "copy" or "unknown". */
+/**
+ * Asks the ledger whether the file with this SHA-256 or pixel digest is an "original", a marked
+ * "copy" or "unknown".
+ */
 async function roleOf(digest, { isStale, signal }) {
   const parameters = new URLSearchParams({ image: digest });
   if (isStale) parameters.set("consistency", "stale");

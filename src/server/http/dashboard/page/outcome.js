@@ -9,7 +9,8 @@ const TYPING_PAUSE_MS = 250;
 
 /**
  * @typedef {object} Attempt
- * @property {AbortSignal} signal aborts when the outcome is cleared, even after the attempt has ended.
+ * @property {AbortSignal} signal aborts when the outcome is cleared, even after the attempt has
+ *   ended.
  * @property {(text: string) => void} progress says what the attempt is doing.
  * @property {(...content: (Node|null)[]) => void} show shows the result.
  *   Both functions throw if the outcome was cleared, so an outdated attempt can show nothing.
@@ -18,8 +19,8 @@ const TYPING_PAUSE_MS = 250;
 export class Outcome {
   /**
    * @param {HTMLElement} element Its present content is shown whenever there is no outcome.
-   * @param {object} options `form`: any change in it clears the outcome. `worksOnAnyNode`: attempts send
-   *   nothing private, so they also run while the own node is gone.
+   * @param {object} options `form`: any change in it clears the outcome. `worksOnAnyNode`: attempts
+   *   send nothing private, so they also run while the own node is gone.
    */
   constructor(element, { form = null, worksOnAnyNode = false } = {}) {
     this.element = element;
@@ -83,7 +84,9 @@ export class Outcome {
   }
 }
 
-/** Returns the heading of a result, with its `actions`. The heading gets the focus when it is shown. */
+/**
+ * Returns the heading of a result, with its `actions`. The heading gets the focus when it is shown.
+ */
 export const resultHead = (title, ...actions) => h("div", { class: "card-head" }, h("h2", { tabindex: -1 }, title), h("div", { class: "actions" }, ...actions));
 
 /** Calls `listener` instead of sending `form` to the server. */
@@ -94,7 +97,9 @@ export function onSubmit(form, listener) {
   });
 }
 
-/** Waits for a pause in the user's typing. Throws if a further key has aborted `signal` meanwhile. */
+/**
+ * Waits for a pause in the user's typing. Throws if a further key has aborted `signal` meanwhile.
+ */
 export async function typingPause(signal) {
   await new Promise((resolve) => setTimeout(resolve, TYPING_PAUSE_MS));
   signal.throwIfAborted();

@@ -20,14 +20,20 @@ let file = null;
 
 export const hasRecipients = () => file !== null || textarea.value.trim() !== "";
 
-/** Parses the list as it is now. Returns `{format, warnings, recipients: {name, email?, directory}[]}`. */
+/**
+ * Parses the list as it is now. Returns `{format, warnings, recipients: {name, email?,
+ * directory}[]}`.
+ */
 export function readRecipients(signal) {
   const body = new FormData();
   body.set("list", file ?? textarea.value);
   return requestJson("/api/recipients", { method: "POST", body, signal });
 }
 
-/** Returns an element with the recipient's address, or null if there is none or the name includes it. */
+/**
+ * Returns an element with the recipient's address, or null if there is none or the name includes
+ * it.
+ */
 export const addressNote = ({ name, email }) => (email && !name.includes(email) ? h("small", {}, ` ${email}`) : null);
 
 async function showList({ signal, progress, show }) {

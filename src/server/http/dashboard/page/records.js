@@ -40,7 +40,8 @@ async function readPage(after, signal) {
 /**
  * Shows a page of records.
  *
- * @param {string[]} cursors the id after which each page begins, from the second page up to the wanted one.
+ * @param {string[]} cursors the id after which each page begins, from the second page up to the
+ *   wanted one.
  * @param {(signal: AbortSignal) => Promise} [wait] delays the request.
  */
 function showPage(cursors, wait) {
@@ -61,7 +62,10 @@ function showPage(cursors, wait) {
   });
 }
 
-/** Returns a button that shows the page with these `cursors`, and then has the focus again. Null means no such page. */
+/**
+ * Returns a button that shows the page with these `cursors`, and then has the focus again. Null
+ * means no such page.
+ */
 function pagerButton(id, label, cursors) {
   // A disabled button could not take the focus.
   const click = () => cursors && showPage(cursors).then(() => byId(id)?.focus());

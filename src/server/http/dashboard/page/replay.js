@@ -41,8 +41,9 @@ function showStep(wanted) {
 
 function show(next) {
   const isSame = next?.term === failover?.term;
-  // A node forgets its history when it restarts, so a later response may know less. One that knows the
-  // same may still differ by a millisecond, because each response aligns the nodes' clocks anew.
+  // A node forgets its history when it restarts, so a later response may know less. One that knows
+  // the same may still differ by a millisecond, because each response aligns the nodes' clocks
+  // anew.
   if (isSame && next?.timeline.steps.length <= failover?.timeline.steps.length) return;
   failover = next;
   byId("replay").hidden = !failover;
@@ -66,7 +67,10 @@ async function load() {
   }
 }
 
-/** Fetches the timeline only after a change that may extend it, because the node asks all members for it. */
+/**
+ * Fetches the timeline only after a change that may extend it, because the node asks all members
+ * for it.
+ */
 function onStatus() {
   const key = JSON.stringify([state.leader.id, state.leader.term, nodes().map((node) => node.healthy)]);
   if (key === fetchedFor || nodes().length === 1 || currentView() !== "cluster") return;

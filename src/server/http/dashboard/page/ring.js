@@ -1,6 +1,6 @@
-// The live diagram: the nodes with their menus, and the messages between them. The style sheet places
-// the nodes; links and messages are drawn on a canvas behind them. Each moving dot stands for messages
-// that a node has counted in its `traffic` events.
+// The live diagram: the nodes with their menus, and the messages between them. The style sheet
+// places the nodes; links and messages are drawn on a canvas behind them. Each moving dot stands
+// for messages that a node has counted in its `traffic` events.
 
 import { byId, cssColor, h, reducedMotion, setClass, setText } from "./dom.js";
 import { faultMenu } from "./faults.js";
@@ -111,8 +111,8 @@ function launch(node, { to, count }, kind, at) {
   // Show twice as many dots for four times as many messages. Spread them over the 0.1 s in which
   // they were sent.
   const dots = Math.min(3, Math.ceil(Math.sqrt(count / 2)));
-  // Responses may be counted in a later report, so a single report does not show which messages were
-  // lost.
+  // Responses may be counted in a later report, so a single report does not show which messages
+  // were lost.
   const lost = at - (respondedAt.get(`${node} ${to}`) ?? at) > LOST_AFTER_MS;
   if (!respondedAt.has(`${node} ${to}`)) respondedAt.set(`${node} ${to}`, at);
   for (let i = 0; i < dots; i += 1) {

@@ -66,8 +66,8 @@ export function applyStatus(status, isPrimary) {
 export function applyChange({ kind, action, node, leader, term, reporter }) {
   if (kind === "fault" && action === "freeze") frozenAt.set(node, performance.now());
   if (kind !== "leader_changed" || !state.status) return;
-  // Accept a new leader from any node, but "no leader" only from the primary: a partitioned node also
-  // reports no leader.
+  // Accept a new leader from any node, but "no leader" only from the primary: a partitioned node
+  // also reports no leader.
   const isNew = term > state.leader.term || (term === state.leader.term && leader !== state.leader.id);
   if (!isNew || (leader === null && reporter !== state.primary)) return;
   state.leader = { id: leader, term, received_at: performance.now() };
@@ -84,7 +84,10 @@ export function ownReport(name) {
   return isFresh ? own.status.nodes.find((node) => node.id === name) : undefined;
 }
 
-/** Returns true if a node has fallen silent after it announced a freeze. A frozen node cannot report that. */
+/**
+ * Returns true if a node has fallen silent after it announced a freeze. A frozen node cannot report
+ * that.
+ */
 const isFrozen = (name) => state.own.get(name)?.at < frozenAt.get(name) + LAST_WORDS_MS;
 
 /**
@@ -113,7 +116,10 @@ export function roleOf(node) {
   return state.leader.id === node.id ? "Leader" : "Follower";
 }
 
-/** Returns "healthy", or what is wrong with one of `nodes()`: a word such as "down", or else its `condition`. */
+/**
+ * Returns "healthy", or what is wrong with one of `nodes()`: a word such as "down", or else its
+ * `condition`.
+ */
 export function healthOf(node) {
   const cutPeers = Object.keys(node.cut_links);
   if (cutPeers.length && cutPeers.length < state.status.nodes.length - 1) return `cut off from ${cutPeers.join(", ")}`;
@@ -129,7 +135,10 @@ export function healthOf(node) {
 
 export const nodeAddress = (node) => `${node.ip.includes(":") ? `[${node.ip}]` : node.ip}:${node.http_port}`;
 
-/** Returns the last status of the node that served this page. Only that node says who the members are. */
+/**
+ * Returns the last status of the node that served this page. Only that node says who the members
+ * are.
+ */
 export const homeStatus = () => state.own.get(state.home)?.status;
 
 export const nodeUrl = (node) => `${location.protocol}//${nodeAddress(node)}`;
@@ -139,7 +148,10 @@ const hostOf = (url) => new URL(url, location.href).hostname.replace(/^localhost
 /** Returns true if `url` is on the machine that served this page. */
 export const isOwnMachine = (url) => hostOf(url) === hostOf(location.href);
 
-/** Returns true if this page was loaded from its node's port, under whatever name. No proxy hides the members then. */
+/**
+ * Returns true if this page was loaded from its node's port, under whatever name. No proxy hides
+ * the members then.
+ */
 export const isAtNodePort = () => homeStatus().nodes.some((node) => node.id === state.home && new URL(nodeUrl(node)).port === location.port);
 
 /** Returns true if this page was not loaded from a member's own port, as behind a proxy. */

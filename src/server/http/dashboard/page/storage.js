@@ -1,9 +1,10 @@
-// Keeps marked copies on the browser's disk, because a batch may not fit into memory. Also remembers
-// the record id of each copy, so that a repeated batch makes no second record. Start at `storeCopy`.
+// Keeps marked copies on the browser's disk, because a batch may not fit into memory. Also
+// remembers the record id of each copy, so that a repeated batch makes no second record. Start at
+// `storeCopy`.
 //
 // Each page has its own IndexedDB database, which it keeps open. A browser deletes a database only
-// when no page has it open. So a new page can request the deletion of all others: those of open tabs
-// stay until their tab closes.
+// when no page has it open. So a new page can request the deletion of all others: those of open
+// tabs stay until their tab closes.
 
 import { newId } from "./api.js";
 
@@ -78,7 +79,10 @@ export async function loadCopy(key) {
 /** Holds the ids if `localStorage` is full or blocked. They then last until the page is closed. */
 const unsavedIds = new Map();
 
-/** Returns the id of the record for the copy `key`. It stays the same in other tabs and after a reload. */
+/**
+ * Returns the id of the record for the copy `key`. It stays the same in other tabs and after a
+ * reload.
+ */
 export function recordIdFor(key) {
   try {
     return unsavedIds.get(key) ?? localStorage.getItem(ID_PREFIX + key) ?? renewRecordId(key);

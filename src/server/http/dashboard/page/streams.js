@@ -7,7 +7,8 @@
 // This module uses `fetch` instead of `EventSource`, because `fetch` can send an access token in a
 // header, and lets us notice a silent stream.
 //
-// A browser opens only six connections to a host, for all of its tabs. So a hidden tab closes its streams.
+// A browser opens only six connections to a host, for all of its tabs. So a hidden tab closes its
+// streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
 import { emit, homeStatus, isAtNodePort, isOwnMachine, isProxied, nodeUrl, nodes, state, applyChange, applyStatus } from "./state.js";
@@ -16,14 +17,15 @@ import { emit, homeStatus, isAtNodePort, isOwnMachine, isProxied, nodeUrl, nodes
 // frozen node keeps its connections open.
 const IDLE_TIMEOUT_MS = 2500;
 const TICK_MS = 250;
-// A primary without data for this many ticks gives way, so the page stays live while that node is frozen.
-// Ticks are counted instead of time, because a busy page reads all its streams late.
+// A primary without data for this many ticks gives way, so the page stays live while that node is
+// frozen. Ticks are counted instead of time, because a busy page reads all its streams late.
 const QUIET_TICKS = 4;
 const CONNECT_TIMEOUT_MS = 4000;
 const BACKOFF_MS = [200, 400, 800, 1500, 2000];
 // A node that never responded to this browser may be behind a firewall, so try it less often.
 const RETRY_UNREACHED_MS = 10_000;
-// If a node's stream has been broken for this long while another node responds, requests to it fail.
+// If a node's stream has been broken for this long while another node responds, requests to it
+// fail.
 const GONE_MS = 10_000;
 // A hidden tab keeps its streams for this long after a write, because a batch or a load needs them.
 const AFTER_WRITE_MS = 2000;
@@ -34,7 +36,9 @@ const HOME = ".";
 const Insight = {
   /** The node is isolated or quiet, or its Raft runtime is stuck. */
   NONE: 0,
-  /** The node is in solo mode, or a fault that was injected elsewhere has left it without a quorum. */
+  /**
+   * The node is in solo mode, or a fault that was injected elsewhere has left it without a quorum.
+   */
   MINORITY: 1,
   FULL: 2,
 };
@@ -265,7 +269,10 @@ export function baseUrl(node) {
   return state.streams.get(node)?.base ?? HOME;
 }
 
-/** Returns a node on the machine that served this page: `preferred` if it responds, or else one that does. */
+/**
+ * Returns a node on the machine that served this page: `preferred` if it responds, or else one that
+ * does.
+ */
 export function ownNode(preferred = state.primary) {
   const live = openStreams().filter((stream) => isOwnMachine(stream.base) && stream.quietTicks < QUIET_TICKS);
   return (live.find((stream) => stream.node === preferred) ?? live[0])?.node ?? state.home;
@@ -274,16 +281,24 @@ export function ownNode(preferred = state.primary) {
 /** Returns the last status of `ownNode()`, or undefined before the first one. */
 export const ownStatus = () => state.own.get(ownNode())?.status;
 
-/** Returns true while the own node has no quorum. Consistent reads are then impossible, so views must accept stale data. */
+/**
+ * Returns true while the own node has no quorum. Consistent reads are then impossible, so views
+ * must accept stale data.
+ */
 export const mustReadStale = () => ownStatus()?.quorum === false;
 
-/** Returns true if no node on the machine that served this page responds any more. Nothing private can be sent then. */
+/**
+ * Returns true if no node on the machine that served this page responds any more. Nothing private
+ * can be sent then.
+ */
 export const isOwnNodeGone = () => state.home !== null && !openStreams().some((stream) => isOwnMachine(stream.base));
 
 /** Returns true if no node responds any more. */
 export const isSilent = () => state.home !== null && openStreams().length === 0;
 
-/** Returns the nodes on whose page the user can continue, first the one on the browser's machine. */
+/**
+ * Returns the nodes on whose page the user can continue, first the one on the browser's machine.
+ */
 export function alternatives() {
   if (!isAtNodePort() || state.lacksToken) return [];
   // If the page has no stream to a node, as with tokens, the last status must do.
@@ -293,13 +308,18 @@ export function alternatives() {
   return [...others.filter(isLocal), ...others.filter((node) => !isLocal(node))];
 }
 
-/** Returns the names of the nodes that this page reaches. The primary must reach those on other machines too. */
+/**
+ * Returns the names of the nodes that this page reaches. The primary must reach those on other
+ * machines too.
+ */
 export function reachable() {
   const responds = (name) => state.status?.nodes.some((node) => node.id === name && node.responds);
   return openStreams().filter(({ base, node }) => isOwnMachine(base) || responds(node)).map((stream) => stream.node);
 }
 
-/** Returns true if requests to `node` should stop waiting: it is lost, and another node responds. */
+/**
+ * Returns true if requests to `node` should stop waiting: it is lost, and another node responds.
+ */
 export function isGone(node) {
   const stream = state.streams.get(node);
   return stream?.state === "broken" && performance.now() - stream.brokenAt > GONE_MS && reachable().length > 0;

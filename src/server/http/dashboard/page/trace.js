@@ -20,10 +20,16 @@ const MARGIN_MAX = 0.25;
 const SCORES_SHOWN = 5;
 /** Smaller probabilities are shown as this one. */
 const CHANCE_MIN = 1e-9;
-/** A lower similarity gets a warning, as on the command line. This is the lowest value that is rounded to 80 %. */
+/**
+ * A lower similarity gets a warning, as on the command line. This is the lowest value that is
+ * rounded to 80 %.
+ */
 const SIMILARITY_WARNED = 0.795;
 
-/** The verdict on an image without a name, by the kind of its lead. The first kind that it has decides. */
+/**
+ * The verdict on an image without a name, by the kind of its lead. The first kind that it has
+ * decides.
+ */
 const LEAD_VERDICTS = {
   forgery: "A mismatch, not proof",
   unconfirmed: "A lead, not proof",
@@ -64,13 +70,18 @@ const namesIn = ({ records }) => [...new Set(records.filter(({ mark }) => mark).
 
 const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id === parent.mark?.id) ?? false;
 
-/** Returns the findings of a response, with the `records`, `images` and `leads` that their indexes stand for. */
+/**
+ * Returns the findings of a response, with the `records`, `images` and `leads` that their indexes
+ * stand for.
+ */
 function findings(response) {
   const resolve = (finding, field) => finding[field].map((index) => response[field][index]);
   return response.findings.map((finding) => ({ records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
 }
 
-/** Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that. */
+/**
+ * Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that.
+ */
 function overview(all, { ledger_empty }) {
   if (ledger_empty) return { heading: "The ledger is empty", explanation: "Check that this is the right cluster and data directory, or restore a backup." };
   if (!all.length) {
@@ -139,7 +150,10 @@ function verdictOn(finding) {
   return [images.length ? "A known image, but no recipient was found" : "Only similar to a known image"];
 }
 
-/** Returns what a reader must know before acting on the names: their records, the odds, and the limits. */
+/**
+ * Returns what a reader must know before acting on the names: their records, the odds, and the
+ * limits.
+ */
 function evidence({ images, records }, response) {
   const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
   const scores = images.flatMap((image) => image.scores).filter((score) => score.named);
@@ -281,7 +295,8 @@ export function startTrace() {
   const start = () => outcome.run("trace the image", trace);
   form.addEventListener("input", () => upload.file && start());
   onSubmit(form, () => (upload.file ? start() : outcome.reject("Choose an image first.", form.elements.file)));
-  // A leak is often a screenshot, so it may be pasted anywhere. A drop zone with the focus takes it itself.
+  // A leak is often a screenshot, so it may be pasted anywhere. A drop zone with the focus takes it
+  // itself.
   document.addEventListener("paste", ({ target, clipboardData }) => {
     if (!byId("view-trace").hidden && !target.closest?.(".drop")) upload.accept(clipboardData);
   });

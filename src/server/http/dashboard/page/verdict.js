@@ -1,5 +1,5 @@
-// The verdict above every view: who leads, which nodes are not healthy, and where to continue if the
-// node of this page is gone. Start at `show`.
+// The verdict above every view: who leads, which nodes are not healthy, and where to continue if
+// the node of this page is gone. Start at `show`.
 
 import { byId, h, prose, setText } from "./dom.js";
 import { list, plural, sentence } from "./format.js";

@@ -47,11 +47,12 @@ impl Service {
         .await
     }
 
-    /// Returns true if `record` is that of the first copy in this node's ledger.
+    /// Returns true if no other copy precedes `record` in this node's ledger. The ledger may not have
+    /// `record` yet: a write is acknowledged once it is committed.
     pub(super) async fn is_first_copy(&self, record: &Record) -> Result<bool> {
         let images = self.copy_index(Consistency::Stale).await?.images;
         let first = images.watermark_ids().flatten().next();
-        Ok(record.mark.as_ref().is_some_and(|mark| first == Some(&mark.id.0)))
+        Ok(record.mark.as_ref().is_some_and(|mark| first.is_none_or(|id| *id == mark.id.0)))
     }
 }
 

@@ -32,7 +32,7 @@ use crate::scheduler::{Reservation, SchedulerError};
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
     and nobody can trace this copy. For copies that you send out, run `stegcluster serve --init`, or add --data-dir";
 const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
-    traced without it. Run `stegcluster backup create --out ledger.jsonl` on its machine, and again after new \
+    traced without it. Run `stegcluster backup create --out FILE` on its machine, and again after new \
     copies. Keep that file elsewhere, together with the node's secret: by default, `cluster.secret` in its data directory";
 
 /// A request to watermark an image.

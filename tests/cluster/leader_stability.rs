@@ -1,7 +1,7 @@
 //! Tests that a leader keeps its term while a quorum can reach it, even if one node suspects it.
 //!
-//! Wall-clock jumps need no test here: `tests/it/tidy.rs` checks that the election code never reads
-//! the wall clock.
+//! Wall-clock jumps need no test here: `tests/it/crate_graph.rs` checks that the election code
+//! never reads the wall clock.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;

@@ -48,3 +48,14 @@ fn no_crate_depends_on_what_it_must_not() {
         }
     }
 }
+
+/// An election must not depend on a clock that can jump. clippy forbids the other ways to read it.
+#[test]
+fn consensus_does_not_read_the_wall_clock() {
+    for module in ["bootstrap", "detector", "membership", "peer", "raft", "store", "submit"] {
+        for path in crate::docs::files(&format!("src/cluster/{module}"), &[".rs"]) {
+            let source = std::fs::read_to_string(&path).unwrap();
+            assert!(!source.contains("unix_ms"), "{}", path.display());
+        }
+    }
+}

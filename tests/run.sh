@@ -92,7 +92,8 @@ static() {
   cargo test "${dev[@]}" --no-run --test cluster
   STEGCLUSTER_TEST_NO_SKIP=1 STEGCLUSTER_TEST_BINARY=$1 \
     ./tests/with-namespaces.sh "${runner[@]}" --test cluster -- --include-ignored guide::readme \
-    guide::invited commands::every_example deployment_guide::bare laptops::three_laptops "${guide_tests[@]}"
+    guide::invited guide::four_tests commands::every_example \
+    deployment_guide::bare laptops::three_laptops "${guide_tests[@]}"
 }
 
-"$@"
+"${@:?name a suite}"

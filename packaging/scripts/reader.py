@@ -25,6 +25,8 @@ PAGE = pathlib.Path("src/reader/page")
 CARGO_HOME = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
 # Mail programs and messengers must carry the file without trouble.
 BYTES_MAX = 2_000_000
+# Rust's standard library for this target links it.
+WASI_LIBC = ("wasi-libc: Apache-2.0; https://github.com/WebAssembly/wasi-libc", "LICENSE")
 
 
 def output(*command):
@@ -67,7 +69,7 @@ def assemble(module, version):
         "worker": worker,
         "module": base64.b64encode(gzip.compress(module, mtime=0)).decode(),
         "version": version,
-        "notices": html.escape(notices.text(notices.linked(TARGET, PACKAGE))),
+        "notices": html.escape(notices.text(notices.linked(TARGET, PACKAGE), [WASI_LIBC])),
     }
     return re.sub(r"\{\{(\w+)\}\}", lambda match: parts[match[1]], page).encode()
 

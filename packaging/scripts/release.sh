@@ -75,7 +75,7 @@ bootstrap_debian() {
 build_previous_release() {
   mkdir -p "$1/source"
   git archive $OLD_COMMIT | tar -x -C "$1/source"
-  CARGO_TARGET_DIR=$1/target make -C "$1/source" static
+  make -C "$1/source" static CARGO_TARGET_DIR="$1/target"
   cp "$1/target/$static_path" "$1/stegcluster"
 }
 

@@ -9,7 +9,7 @@
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
 # `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
-# `third-party`: also wrk. As root on Linux, also HAProxy and Prometheus, whose tests need root.
+# `wrk`: also wrk, a load generator that is not ours.
 # `lints`: also git, clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
 # `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
@@ -25,7 +25,7 @@
 set -eu
 
 project=$(cd "$(dirname "$0")/../.." && pwd)
-known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler third-party lints"
+known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler wrk lints"
 # A newer version of a tool may need a newer Rust than ours.
 cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.154 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
 for tool in $cargo_tools; do known_groups="$known_groups ${tool%@*}"; done
@@ -316,9 +316,8 @@ need make
 ! wants python || have_python || missing="$missing python3"
 if [ "$(uname)" = Linux ]; then
   ! wants namespaces || need ip curl openssl
-  if wants third-party && [ "$(id -u)" = 0 ]; then need haproxy prometheus; fi
 fi
-! wants third-party || need wrk
+! wants wrk || need wrk
 ! wants lints || need git shellcheck npm
 ! wants containers || have_containers || missing="$missing containers"
 ! wants kubernetes || have_kubernetes || missing="$missing kubernetes"

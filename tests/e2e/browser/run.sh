@@ -49,7 +49,7 @@ if [ -z "$reader" ]; then
   # a user namespace.
   have ip || skip e2e/browser/laptops 'There is no ip (Debian: apt-get install iproute2).'
   for namespaces in -mn -rmn; do
-    if unshare "$namespaces" true 2>/dev/null; then
+    if unshare "$namespaces" mount -t tmpfs none /run 2>/dev/null; then
       exec unshare "$namespaces" sh -c 'mount -t tmpfs none /run && exec node --test --test-reporter=spec laptops.test.mjs'
     fi
   done

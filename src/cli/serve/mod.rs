@@ -24,8 +24,8 @@ use crate::{output, process};
 ///
 /// For several machines, give every node the same --peers or --config; they form a cluster once all
 /// of them are up. Among strangers, start the first with --init --listen 0.0.0.0 instead, and
-/// `stegcluster members invite` prints a line for each other one. Each of these lines can be
-/// repeated.
+/// `stegcluster members invite` prints a line for each other one. Later, plain `serve` starts each
+/// of them.
 ///
 /// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it
 /// embeds and extracts, but makes no records.

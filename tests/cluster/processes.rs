@@ -102,6 +102,8 @@ fn faults_work_on_process_1() {
             cluster.start_with(leader, &AS_PROCESS_1);
         }
     }
+    // If `unshare` were killed right after its start, its child would outlive this test.
+    cluster.wait_healthy();
 }
 
 #[test]

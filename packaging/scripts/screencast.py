@@ -172,7 +172,7 @@ def report(binary):
 def overview(binary):
     with running_node(binary) as node:
         node.make_leak()
-        verdict = html.escape(node.run("trace", "leak.jpg").stdout)
+        verdict = html.escape(node.run("trace", "leak.jpg").stdout.replace(f"{node.directory}/", ""))
         verdict = verdict.replace("the copy made for press", "<b>the copy made for press</b>")
         verdict = verdict.replace("\n", "<br>")
         file = node.directory / "overview.html"

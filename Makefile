@@ -32,7 +32,7 @@ help:
 
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
 	@$(SETUP) demo
-	@echo "Compiling. The first time this includes RocksDB, and takes about 10 minutes on two cores."
+	@echo "Compiling. The first time this includes RocksDB, and takes 4 to 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/scripts/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 

@@ -1,7 +1,9 @@
 //! Renders the cluster status: a line with its health, and a table with a row for each node.
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
+use stegcluster_api::cluster::{
+    ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, majority,
+};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::diagnosis::{Absence, Observations};
@@ -63,7 +65,7 @@ fn others_may_commit(seen: &Observations, status: &ClusterStatus) -> bool {
 
 fn has_majority(status: &ClusterStatus, counts: impl Fn(&NodeStatus) -> bool) -> bool {
     let voters = status.nodes.iter().filter(|node| node.voter);
-    2 * voters.clone().filter(|voter| counts(voter)).count() > voters.count()
+    voters.clone().filter(|voter| counts(voter)).count() >= majority(voters.count())
 }
 
 fn summary(status: &ClusterStatus) -> String {

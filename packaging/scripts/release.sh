@@ -22,7 +22,7 @@ cd "$(dirname "$0")/../.." || exit
 trap 'exit 130' INT
 
 # The previous release, from which `deb` upgrades.
-OLD_COMMIT=09eec0e8
+OLD_COMMIT=4bb7e042
 ALL_STEPS="static guide reader pictures package deb container kubernetes sim"
 
 setup=packaging/scripts/setup.sh

@@ -16,6 +16,8 @@ struct Release {
     version: &'static str,
     /// The head of the hash chain, as the release printed it for `backup.jsonl`.
     backup_head: &'static str,
+    /// The number of records in `backup.jsonl`.
+    records: usize,
     /// Whether the record of a copy holds the options of `mark`.
     has_mark_options: bool,
 }
@@ -23,30 +25,40 @@ struct Release {
 const V0_1_0: Release = Release {
     version: "0.1.0",
     backup_head: "099391f8ab1bea2bca8e4cc86fef4b626c2b0fb5efc50cf7a10a9e0150312ff9",
+    records: 54,
     has_mark_options: false,
 };
 const V0_2_0: Release = Release {
     version: "0.2.0",
     backup_head: "3db0051c66b6108b6edaa03a4cbdd9daddf6cc6db218818afa8c1f5395da73b1",
+    records: 54,
     has_mark_options: false,
 };
 const V0_3_0: Release = Release {
     version: "0.3.0",
     backup_head: "5796af38d1bfabf5bc8e44d15cf640fd94c75dda9da880694461b85a0c96a836+f8b7f01d2bdf0008+cb34a024ceec7f24",
+    records: 54,
     has_mark_options: true,
 };
 const V0_4_0: Release = Release {
     version: "0.4.0",
     backup_head: "690cd01a5438387a5d5533c3ceccc4bf5a6f9f63b6940e63ee1df0585d704659+dbda9bfc031ddb78+eb0b7fc884ce34ca",
+    records: 54,
     has_mark_options: true,
 };
 const V0_5_0: Release = Release {
     version: "0.5.0",
     backup_head: "8efadf520e1994aeb4f932bb5108527b38c281c45d40f0b9cb2608cbfe831ee9+d3643bc7098b12f6+4c194eb927a7b3ea",
+    records: 54,
     has_mark_options: true,
 };
-const RELEASES: [Release; 5] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0];
-const BACKUP_RECORDS: usize = 54;
+const V0_6_0: Release = Release {
+    version: "0.6.0",
+    backup_head: "8e7e7c1494188cf52954801e423713121196b1e1c279e33f7c11ba48c6e884e3+55444f047e0c4587+3546483dfe001dfd",
+    records: 46,
+    has_mark_options: true,
+};
+const RELEASES: [Release; 6] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0];
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -127,7 +139,7 @@ fn data_directories_before_0_4_0_are_refused_and_untouched() {
 #[test]
 fn data_directories_since_0_4_0_keep_their_records_and_keys() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        [V0_4_0, V0_5_0].iter().for_each(check_data_directories);
+        [V0_4_0, V0_5_0, V0_6_0].iter().for_each(check_data_directories);
     }
 }
 
@@ -136,7 +148,7 @@ fn check_data_directories(release: &Release) {
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     for index in 0..3 {
-        assert_eq!(cluster.caught_up(index).len(), BACKUP_RECORDS);
+        assert_eq!(cluster.caught_up(index).len(), release.records);
         let log = cluster.nodes[index].log();
         assert!(!log.contains("quarantine"), "{log}");
     }
@@ -183,7 +195,7 @@ fn check_backup(release: &Release) {
         let without_metadata = [&mark[..], &["--metadata=none"]].concat();
         expect_output(&cluster, &without_metadata, 1, "its record is too old");
     }
-    assert_eq!(record_count(&cluster, 0), Some(BACKUP_RECORDS));
+    assert_eq!(record_count(&cluster, 0), Some(release.records));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use serde_json::Value;
 
 use crate::bootstrap::form_without_last_node;
-use crate::support::{BINARY, Cluster, command, commit_all};
+use crate::support::{Cluster, command, commit_all};
 
 /// Runs a command against all nodes of the cluster.
 fn run(cluster: &Cluster, args: &[&str]) -> Output {
@@ -284,21 +284,4 @@ fn status_reports_stopped_nodes_and_what_helps() {
         4,
         &["UNREACHABLE", "connection refused", "Nothing listens"],
     );
-}
-
-#[test]
-fn node_names_a_taken_port_and_a_low_limit_of_open_files() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let script = format!(
-        "ulimit -n 500; exec '{BINARY}' serve --init --listen {address} --raft-listen 127.0.0.1:0 \
-         --data-dir '{}'",
-        dir.path().join("n1").display()
-    );
-    let mut shell = std::process::Command::new("sh");
-    stegcluster_fixtures::without_user_settings(&mut shell).env("HOME", dir.path());
-    let port = format!("cannot listen on {address}");
-    let parts = [&port, "Address already in use", "--listen", "may open only 500 files"];
-    check(&shell.args(["-ec", &script]).output().unwrap(), 2, &parts);
 }

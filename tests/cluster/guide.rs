@@ -155,9 +155,11 @@ impl Example<'_> {
     }
 }
 
+/// Ignores the warnings about what this machine lacks, such as Landlock.
 #[track_caller]
 fn assert_no_warning(text: &str) {
-    assert!(!text.to_lowercase().contains("warn"), "{text}");
+    let mut lines = text.lines().filter(|line| !line.contains("machine_lacks="));
+    assert!(!lines.any(|line| line.to_lowercase().contains("warn")), "{text}");
 }
 
 /// Returns the `sh` blocks that name a machine.

@@ -109,11 +109,9 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let colour = console::colors_enabled_stderr();
     log::init(config.settings.log_format, &config.settings.log_filter, colour)
         .map_err(anyhow::Error::msg)?;
-    process::disable_core_dumps();
-    process::restrict_huge_pages();
-    process::restrict_umask();
-    process::raise_fd_limit();
     if config.settings.supervise && !args.supervised {
+        // The supervisor has the admin token in its memory.
+        process::disable_core_dumps();
         return process::supervise(process::Restart::AfterCrash { listen: config.listen });
     }
     if args.supervised {
@@ -122,8 +120,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
+    host::prepare();
     prepare_data_dir(&resolved)?;
-    host::warn_about_limits();
     resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
         local_node::announce(&resolved.config);

@@ -12,10 +12,10 @@ use std::panic::PanicHookInfo;
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
-use tracing::Subscriber;
+use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt;
+use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -62,6 +62,9 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 
 /// Starts logging for the whole process.
 ///
+/// Lines of the levels INFO and WARN are held back until [`release`]. So a start that is refused
+/// prints only its reason, and no warning that has nothing to do with it.
+///
 /// `filter` is a level (`info`), or a list with levels for modules
 /// (`info,stegcluster_cluster::raft=debug`). Filters on span fields are not supported: they need
 /// a regular expression engine, which would add 0.9 MB to the binary.
@@ -70,6 +73,7 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 /// The filter does not parse, or logging was started before.
 pub fn init(format: LogFormat, filter: &str, colour: bool) -> Result<(), String> {
     let queue = STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr())));
+    queue.hold();
     let subscriber = subscriber(format, filter, colour, Arc::clone(queue))?;
     subscriber.try_init().map_err(|error| error.to_string())?;
     std::panic::set_hook(Box::new(|panic| report_panic(queue, panic)));
@@ -79,6 +83,14 @@ pub fn init(format: LogFormat, filter: &str, colour: bool) -> Result<(), String>
 /// Returns the queue in front of standard error, or `None` if this process does not log.
 pub fn stderr_queue() -> Option<&'static LogQueue> {
     STDERR.get().map(Arc::as_ref)
+}
+
+/// Writes the lines that were held back since [`init`], and all later ones. Call this once the start
+/// has succeeded, and before any long wait.
+pub fn release() {
+    if let Some(queue) = stderr_queue() {
+        queue.release();
+    }
 }
 
 /// Waits until the queued lines are written, or briefly if standard error is blocked.
@@ -114,7 +126,7 @@ pub fn subscriber(
     colour: bool,
     queue: Arc<LogQueue>,
 ) -> Result<impl Subscriber + Send + Sync + use<>, String> {
-    let writer = move || QueueWriter { queue: Arc::clone(&queue), format, colour };
+    let writer = QueueWriter { queue, format, colour };
     let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
         .map_err(|error| format!("log filter {filter:?}: {error}"))?;
     let layer = fmt::layer().with_target(false).with_writer(writer);
@@ -132,14 +144,31 @@ struct QueueWriter {
     colour: bool,
 }
 
-impl Write for QueueWriter {
+impl<'a> MakeWriter<'a> for QueueWriter {
+    type Writer = &'a Self;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        self
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        // An error must never be lost, and whoever turns on DEBUG wants to see every line.
+        if ![Level::INFO, Level::WARN].contains(event.level()) {
+            self.queue.release();
+        }
+        self
+    }
+}
+
+impl Write for &QueueWriter {
     /// Each call gets one whole event, including its newline.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         match self.format {
             LogFormat::Text => {
-                self.queue.push(escape(&String::from_utf8_lossy(event), self.colour).as_bytes())
+                let line = escape(&String::from_utf8_lossy(event), self.colour);
+                self.queue.push_or_hold(line.as_bytes());
             }
-            LogFormat::Json => self.queue.push(event),
+            LogFormat::Json => self.queue.push_or_hold(event),
         }
         Ok(event.len())
     }
@@ -180,7 +209,27 @@ fn starts_with_sgr(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::BufRead as _;
+
     use super::*;
+
+    #[test]
+    fn held_lines_appear_only_with_an_error_and_keep_their_order() {
+        let (reader, writer) = io::pipe().unwrap();
+        let queue = Arc::new(LogQueue::new(writer));
+        queue.hold();
+        let subscriber = subscriber(LogFormat::Text, "info", false, Arc::clone(&queue)).unwrap();
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::warn!("held");
+            queue.push(b"reason\n");
+            tracing::error!("error");
+            tracing::info!("later");
+        });
+        let lines = io::BufReader::new(reader).lines().take(4).map(Result::unwrap);
+        let last_words: Vec<_> =
+            lines.map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
+        assert_eq!(last_words, ["reason", "held", "error", "later"]);
+    }
 
     #[test]
     fn an_event_is_one_line_without_controls() {

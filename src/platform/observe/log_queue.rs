@@ -4,7 +4,7 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -19,6 +19,11 @@ pub struct LogQueue {
     lines: NonBlocking,
     pushed: AtomicUsize,
     written: Arc<WrittenLines>,
+    /// The lines that wait for [`Self::release`].
+    held: Mutex<Vec<Vec<u8>>>,
+    /// Changes only under the lock of `held`. A running node reads it without that lock, which a
+    /// thread of low priority could keep for long.
+    is_holding: AtomicBool,
     /// Dropping this is the library's only flush. But it ends the thread, and with a full queue it
     /// prints to standard output, which may block too. So a process keeps it until it exits.
     _worker: WorkerGuard,
@@ -38,7 +43,41 @@ impl LogQueue {
         let output = CountingOutput { output, written: Arc::clone(&written) };
         let builder = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX);
         let (lines, worker) = builder.lossy(true).thread_name("log").finish(output);
-        Self { lines, pushed: AtomicUsize::new(0), written, _worker: worker }
+        Self {
+            lines,
+            pushed: AtomicUsize::new(0),
+            written,
+            held: Mutex::default(),
+            is_holding: AtomicBool::new(false),
+            _worker: worker,
+        }
+    }
+
+    /// Makes [`Self::push_or_hold`] keep its lines until [`Self::release`].
+    pub fn hold(&self) {
+        let _held = self.held.lock();
+        self.is_holding.store(true, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::push`], but keeps the line back while this queue holds its lines.
+    pub fn push_or_hold(&self, line: &[u8]) {
+        if self.is_holding.load(Ordering::Relaxed) {
+            let mut held = self.held.lock();
+            if self.is_holding.load(Ordering::Relaxed) && held.len() < LOG_LINES_MAX {
+                held.push(line.to_vec());
+                return;
+            }
+        }
+        self.push(line);
+    }
+
+    /// Queues the held lines, and holds no further ones.
+    pub fn release(&self) {
+        if self.is_holding.load(Ordering::Relaxed) {
+            let mut held = self.held.lock();
+            held.drain(..).for_each(|line| self.push(&line));
+            self.is_holding.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Queues `line`, which includes its newline. Never waits for the output.

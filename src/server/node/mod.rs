@@ -49,6 +49,7 @@ use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::serve::ServeLimits;
 use stegcluster_platform::net::{self, ListenError, ReservedPort, TcpListener};
+use stegcluster_platform::observe::log;
 use stegcluster_platform::observe::warnings::Warnings;
 use stegcluster_platform::rt::{self, ClientRt};
 use tokio::sync::oneshot;
@@ -121,10 +122,12 @@ fn start_and_run(
 ) -> Result<ExitReason, NodeError> {
     old_version::refuse(&config.data_dir)?;
     let restart = RestartRequest::default();
-    if let Some(cause) = check_corruption(&config)?
-        && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
-    {
-        return Ok(ExitReason::Stopped);
+    if let Some(cause) = check_corruption(&config)? {
+        // The node may wait for its peers for a long time.
+        log::release();
+        if rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped {
+            return Ok(ExitReason::Stopped);
+        }
     }
     let dir = config.data_dir.clone();
     match run_until(config.clone(), cover, stop, &restart) {
@@ -192,6 +195,7 @@ fn run_until(
     let result = runtimes.block_on(async {
         let node =
             Node::open(&config, &runtimes, datadir, (cover, credentials), &mut store).await?;
+        log::release();
         node.run(&config, stop, restart).await
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);

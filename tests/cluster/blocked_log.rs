@@ -39,12 +39,24 @@ fn node_serves_while_its_log_overflows_and_the_log_resumes() {
     cluster.start_with_output(0, &output);
     cluster.wait_healthy();
     let client = &cluster.nodes[0].client;
-    // Each request logs a line.
-    (0..LOG_LINES_MAX).for_each(|_| assert_eq!(client.get("/healthz").unwrap().status, 200));
+    // Each request logs a line with its path.
+    let get = |path| assert_eq!(client.get(path).unwrap().status, 200);
+    (0..LOG_LINES_MAX).for_each(|_| get("/healthz"));
+    get("/readyz");
     commit_all(&[client], "after", 1);
+
     reader.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-    assert!(lines.any(|line| line.contains("node started")));
+    let log = std::thread::spawn(move || {
+        let lines = BufReader::new(reader).lines().map(Result::unwrap);
+        lines.take_while(|line| !line.contains("/leaderz")).collect::<String>()
+    });
+    // This request's line is lost too, until the queue has room again.
+    cluster.wait("the log resumes", |_| {
+        get("/leaderz");
+        log.is_finished().then_some(())
+    });
+    let log = log.join().unwrap();
+    assert!(log.contains("/healthz") && !log.contains("/readyz"), "the log did not overflow");
 }
 
 #[test]

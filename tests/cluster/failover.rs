@@ -3,10 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use stegcluster_config::TimingPreset;
-use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, leaders, poll};
 
@@ -91,29 +87,6 @@ fn acknowledged_records_survive_a_crash_of_all_nodes() {
     }
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged.into_inner().unwrap());
-}
-
-#[test]
-fn followers_learn_of_a_commit_before_the_next_heartbeat() {
-    const COMMITS: usize = 5;
-    let heartbeat = Duration::from_millis(TimingPreset::Wan.timings().heartbeat_interval_ms);
-    let cluster = Cluster::formed(3, &["timings.preset=wan"]);
-    let leader = cluster.wait_healthy();
-    let commit_and_wait = || {
-        // Commit a single record, so that no later append can carry the commit index.
-        let ids = commit_all(&[&cluster.nodes[leader].client], &clock::uuid_v4().to_string(), 1);
-        let path = format!("/api/records/{}?consistency=stale", ids.first().unwrap());
-        for node in &cluster.nodes {
-            cluster.wait(&path, |_| node.client.get(&path).ok().filter(|it| it.status == 200));
-        }
-    };
-    // If each commit needed a heartbeat, every attempt would take four intervals. A busy machine
-    // only needs more attempts.
-    cluster.wait("the commits arrive within two heartbeat intervals", |_| {
-        let started = clock::now();
-        (0..COMMITS).for_each(|_| commit_and_wait());
-        (started.elapsed() < heartbeat * 2).then_some(())
-    });
 }
 
 #[test]

@@ -130,11 +130,12 @@ fn bench_and_drill_work_with_https_and_tokens() {
     let report: Value =
         serde_json::Deserializer::from_str(&output).into_iter().next().unwrap().unwrap();
     let summary = &report["summary"];
-    for key in ["lost", "duplicated", "failed", "spurious_elections"] {
+    // The simulation checks the length of the pause, and that no other election takes place.
+    for key in ["lost", "duplicated", "failed"] {
         assert_eq!(summary[key], 0, "{key}: {summary:#}");
     }
-    // The followers must detect the crash without waiting for the election timeout.
-    assert!(summary["pause_ms"]["max"].as_f64().unwrap() < 1000.0, "{summary:#}");
+    assert!(summary["acked"].as_u64().unwrap() > 0, "{summary:#}");
+    assert_eq!(report["iterations"].as_array().unwrap().len(), 2, "{report:#}");
 
     // `recover` must detect running peers that serve HTTPS.
     cluster.kill(2);

@@ -8,7 +8,7 @@ use stegcluster_cluster::state::NodeState;
 use stegcluster_config::TimingPreset;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::net::{self, LinkQuality};
-use stegcluster_platform::sim::{self, random};
+use stegcluster_platform::sim::{self, process, random};
 
 use crate::clients;
 use crate::cluster::Cluster;
@@ -92,6 +92,52 @@ fn killed_leader_is_replaced_within_a_few_round_trips() {
         let ms = failover_ms(&cluster, leader).await;
         // A hop takes up to 1 ms here and an fsync up to 2 ms.
         ensure(&cluster, ms <= 40.0, || format!("writes resumed {ms} ms after the kill"));
+    });
+}
+
+#[test]
+fn each_loss_or_transfer_of_leadership_takes_one_term() {
+    with_cluster(3, |cluster, _| async move {
+        for change in ["transfer", "stop", "kill"] {
+            let (_, Term(before)) = agreed(&cluster).unwrap();
+            let leader = cluster.leader().unwrap();
+            let host = &cluster.hosts[leader];
+            let writes = clock::now() + Duration::from_secs(1);
+            let follower = Arc::clone(&cluster.hosts[(leader + 1) % 3]);
+            crate::run::spawn(embed_until(Arc::clone(&cluster), follower, writes));
+            match change {
+                "transfer" => {
+                    let replica = host.running().unwrap().replica.clone();
+                    let transfer = async move { replica.transfer_leadership("test").await };
+                    process::spawn_on(host.ip, transfer).await.unwrap();
+                }
+                "stop" => host.stop(),
+                _ => host.kill(),
+            }
+            sim::advance(Duration::from_secs(3)).await;
+            cluster.restart_exited();
+            let after = liveness::await_healthy(&cluster).await.map(|(_, term)| term);
+            ensure(&cluster, after == Some(Term(before + 1)), || {
+                format!("after the {change} in term {before}, the term is {after:?}")
+            });
+        }
+    });
+}
+
+#[test]
+fn followers_learn_of_a_commit_before_the_next_heartbeat() {
+    with_cluster(3, |cluster, leader| async move {
+        let heartbeat = Duration::from_millis(TimingPreset::Lan.timings().heartbeat_interval_ms);
+        let records = |host: &Arc<Host>| clients::ledger_of(host).map(|(count, _)| count);
+        for _ in 0..5 {
+            // Commit a single record, so that no later append can carry the commit index.
+            clients::put_new(&cluster, &cluster.hosts[leader]).await;
+            sim::advance(heartbeat / 4).await;
+            let counts: Vec<_> = cluster.hosts.iter().map(records).collect();
+            ensure(&cluster, counts.iter().all(|count| *count == counts[leader]), || {
+                format!("the nodes have {counts:?} records")
+            });
+        }
     });
 }
 

@@ -18,6 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 PORTS = range(20000, 32000)
 HEALTHY_TIMEOUT_S = 60.0
 REQUEST_TIMEOUT_S = 10.0
+# Asks no proxy for a node.
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def free_ports(count):
@@ -47,7 +49,7 @@ def fetch(url, data=None, headers=None, timeout=REQUEST_TIMEOUT_S):
     """Returns the status and the body. Raises OSError if there is no response."""
     request = urllib.request.Request(url, data=data, headers=headers or {})
     try:
-        with urllib.request.urlopen(request, timeout=timeout) as response:
+        with DIRECT.open(request, timeout=timeout) as response:
             return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()

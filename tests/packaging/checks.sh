@@ -55,7 +55,7 @@ check_sandbox() {
   local request
   # A decoder lives only during its request, so it may take several requests to observe one.
   while [ $SECONDS -lt $deadline ]; do
-    curl -fsS -o /dev/null -F "cover=@$photo" "http://$address/api/v1/capacity" &
+    curl -fsS --noproxy '*' -o /dev/null -F "cover=@$photo" "http://$address/api/v1/capacity" &
     request=$!
     while kill -0 $request 2>/dev/null; do
       has_confined_decoder "$node" || continue

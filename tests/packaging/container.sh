@@ -132,7 +132,7 @@ await "n1 is in solo mode" cluster_status '.nodes[] | select(.id == "n1") | .mod
 podman healthcheck run "$(container n1)" || fail "the health check of n1 failed"
 echo 'meet at noon' >solo.txt
 api=http://$(address n1)/api/v1
-expect "the record of an embed" "$(curl -fsS -F file=@solo.txt "$api/embed" | jq -c .record)" null
-expect "the code of a mark" "$(curl -sS -F "file=@$photo" -F for=solo "$api/mark" | jq -r .code)" no_quorum
+expect "the record of an embed" "$(curl -fsS --noproxy '*' -F file=@solo.txt "$api/embed" | jq -c .record)" null
+expect "the code of a mark" "$(curl -sS --noproxy '*' -F "file=@$photo" -F for=solo "$api/mark" | jq -r .code)" no_quorum
 
 step "The container test passed"

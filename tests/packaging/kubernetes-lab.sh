@@ -109,7 +109,7 @@ cp "$STEGCLUSTER" stegcluster/stegcluster; chown 65532:65532 stegcluster/{data,t
 for library in $(ldd "$STEGCLUSTER" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" "stegcluster$library"; done
 image stegcluster '{"Entrypoint": ["/stegcluster"], "User": "65532:65532", "WorkingDir": "/data"}'
 
-await curl -ksf -H "Authorization: Bearer $token" https://127.0.0.1:6443/readyz
+await curl -ksf --noproxy '*' -H "Authorization: Bearer $token" https://127.0.0.1:6443/readyz
 kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 \
   --controllers statefulset,endpoint,persistentvolume-binder,pvc-protection,pv-protection,disruption,nodelifecycle >controller.log 2>&1 &
 kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0 >scheduler.log 2>&1 &

@@ -70,11 +70,12 @@ fi
 # Looking for warnings takes time, and cargo does not show them.
 set -- "$@" -w
 key=$({ $compiler --version; basename "$PWD"; echo "$@" "$group"; } | sha256sum | cut -c 1-40)
-dir=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/stegcluster/rocksdb
+# Without a home directory there is no cache. In /tmp, any user could put an object into it.
+dir=${XDG_CACHE_HOME:-${HOME:-/dev/null}/.cache}/stegcluster/rocksdb
 cached=$dir/$key.o
-if [ ! -s "$cached" ]; then
-  mkdir -p "$dir"
-  echo "$group" | $compiler "$@" -x c++ -c - -o "$cached.$$"
-  mv "$cached.$$" "$cached"
-fi
-cp "$cached" "$object"
+if [ -s "$cached" ] && cp "$cached" "$object" 2>/dev/null; then exit; fi
+echo "$group" | $compiler "$@" -x c++ -c - -o "$object"
+
+# The cache only saves time. So the build goes on if the cache is full, or cannot be written.
+{ mkdir -p "$dir" && cp "$object" "$cached.$$" && mv "$cached.$$" "$cached"; } 2>/dev/null \
+  || rm -f "$cached.$$" 2>/dev/null || true

@@ -30,8 +30,8 @@ help:
 
 ## Start here
 
-demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
-	@$(SETUP) demo
+demo: setup ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
+	@$(SETUP) demo || echo 'set-up: going on; the demo will skip the steps that need these tools'
 	@echo "Compiling. The first time this includes RocksDB, and takes 4 to 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/scripts/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo

@@ -18,10 +18,10 @@ tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
 # with an empty HAS_NEXTEST, the same tests run in `cargo test`.
 if [ -n "${HAS_NEXTEST-$(command -v cargo-nextest)}" ]; then
   # The extra thread is for tests that mostly wait.
-  threads=$(($(getconf _NPROCESSORS_ONLN) + 1))
+  threads=$(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1))
   runner=(cargo nextest run --profile make --test-threads "$threads" "${dev[@]}")
 else
-  runner=(cargo test "${dev[@]}")
+  runner=(cargo test --no-fail-fast "${dev[@]}")
 fi
 
 # The tests in tests/cluster that are everyday tests. The others are slow tests, except the ignored

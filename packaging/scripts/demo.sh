@@ -7,18 +7,24 @@
 set -euo pipefail
 
 [ $# = 2 ] || { echo "usage: packaging/scripts/demo.sh BINARY DIRECTORY" >&2; exit 2; }
+
+# Start again in a known environment. Only the terminal's settings stay, which choose the colours.
+if [ -z "${DEMO_HAS_KNOWN_ENVIRONMENT:-}" ]; then
+  exec "$(dirname "$0")/with-known-environment.sh" DEMO_HAS_KNOWN_ENVIRONMENT=1 \
+    "TERM=${TERM:-dumb}" ${NO_COLOR:+NO_COLOR=1} bash "$0" "$@"
+fi
+
 binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
 photo=$(cd "$(dirname "$0")/../../assets" && pwd)/dandelions.jpg
 mkdir -p "$2"
 cd "$2"
 rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg cluster.png extracted.txt leak.{jpg,html} drill.html n[123].log
 
-# The settings of a real cluster must not reach the demo, and later commands must not remember its
-# nodes.
-unset "${!STEGCLUSTER_@}"
+# The nodes get a home directory of their own, so that later commands do not remember them.
 data=$(mktemp -d)
-export XDG_STATE_HOME=$data
+export HOME=$data
 nodes=()
+missing_tools=()
 
 clean_up() {
   [ ${#nodes[@]} = 0 ] || kill "${nodes[@]}" 2>/dev/null || true
@@ -31,7 +37,28 @@ trap 'exit 130' INT TERM
 fail() { echo "demo: $*; the logs are in $PWD" >&2; exit 1; }
 step() { printf '\n== %s\n' "$*"; }
 stegcluster() { "$binary" "$@"; }
-run() { echo "\$ $*"; "$@" || fail "this command failed"; }
+
+# Prints a command as one would type it, and runs it.
+run() {
+  local word line=\$
+  for word in "$@"; do
+    if [[ $word =~ [\ *] ]]; then line+=" '$word'"; else line+=" $word"; fi
+  done
+  echo "$line"
+  "$@" || fail "this command failed"
+}
+
+# has_tools WHAT TOOL...: succeeds if all tools are installed. Otherwise it says that the demo skips
+# WHAT.
+has_tools() {
+  local tool
+  for tool in "${@:2}"; do
+    command -v "$tool" >/dev/null && continue
+    echo "Skipped: $1, because $tool is not installed."
+    missing_tools+=("$tool")
+    return 1
+  done
+}
 
 # Repeats a command until it succeeds, for about 30 seconds.
 await() {
@@ -71,9 +98,11 @@ cp "$photo" photo.jpg
 echo 'meet at noon' >plan.txt
 echo 'five random words are better' >key.txt
 run stegcluster embed plan.txt --cover photo.jpg --robust --passphrase-file key.txt --out holiday.jpg
-run curl -sSf -H 'Accept: image/png' -H 'Idempotency-Key: demo' -F file=@plan.txt -o cluster.png "$n1/api/v1/embed"
-run stegcluster records get demo --servers "$n2"
-stegcluster extract cluster.png --out - 2>/dev/null | cmp -s - plan.txt || fail "cluster.png does not hold plan.txt"
+if has_tools "the embed through the cluster" curl; then
+  run curl -sSf --noproxy '*' -H 'Accept: image/png' -H 'Idempotency-Key: demo' -F file=@plan.txt -o cluster.png "$n1/api/v1/embed"
+  run stegcluster records get demo --servers "$n2"
+  stegcluster extract cluster.png --out - 2>/dev/null | cmp -s - plan.txt || fail "cluster.png does not hold plan.txt"
+fi
 run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
 
 step "3/6 Kill the leader"
@@ -81,13 +110,21 @@ run stegcluster kill-leader --wait --servers "$n1,$n2,$n3"
 await stegcluster status --servers "$n1" || fail "the cluster did not recover"
 
 step "4/6 Shrink and recompress the photo as a messenger would, and extract the file"
-run sh -c 'djpeg -scale 5/8 holiday.jpg | cjpeg -quality 70 >received.jpg'
+if has_tools "shrinking and recompressing" djpeg cjpeg; then
+  run sh -c 'djpeg -scale 5/8 holiday.jpg | cjpeg -quality 70 >received.jpg'
+else
+  run cp holiday.jpg received.jpg
+fi
 run stegcluster extract received.jpg --passphrase-file key.txt --out extracted.txt
 run cat extracted.txt
 cmp -s plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 
 step "5/6 Crop the copy for press, and trace it through n3"
-run jpegtran -crop 1100x700+400+200 -outfile leak.jpg photo.press.jpg
+if has_tools cropping jpegtran; then
+  run jpegtran -crop 1100x700+400+200 -outfile leak.jpg photo.press.jpg
+else
+  run cp photo.press.jpg leak.jpg
+fi
 run stegcluster trace leak.jpg --report leak.html --servers "$n3" | tee "$data/trace"
 grep -q 'the copy made for press' "$data/trace" || fail "trace did not name press"
 ! grep -q 'legal' "$data/trace" || fail "trace named legal"
@@ -100,3 +137,7 @@ run stegcluster failover-drill --iterations 5 --clients 1 --report drill.html --
 step "The demo passed. Open its reports in a browser; the images are beside them"
 echo "the trace: $PWD/leak.html"
 echo "the drill: $PWD/drill.html"
+if [ ${#missing_tools[@]} != 0 ]; then
+  echo "The demo skipped some steps, because these tools are missing: ${missing_tools[*]}."
+  echo "To see those steps, install the tools with 'packaging/scripts/setup.sh demo', and run the demo again."
+fi

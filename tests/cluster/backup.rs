@@ -187,7 +187,7 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
         ("--cluster-secret-file", &secret, 0, "1 watermark key decrypted"),
         ("--cluster-secret-file", &file, 1, "it is not the secret"),
     ] {
-        let mut verify = std::process::Command::new(crate::support::BINARY);
+        let mut verify = crate::support::command(&[]);
         let output = verify.args(["backup", "verify", &file, flag, value]).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");

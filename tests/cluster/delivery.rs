@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use stegcluster_api::recipients::RecipientList;
-use stegcluster_fixtures::has_terminal;
+use stegcluster_fixtures::{has_terminal, known_command};
 use stegcluster_stego::default_cover;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
@@ -39,7 +39,7 @@ impl Office {
     /// Prepares a shell script, in which `$S` is the binary. The shell splits no variable into
     /// words.
     fn shell(&self, script: &str) -> Command {
-        let mut shell = Command::new("sh");
+        let mut shell = known_command("sh");
         shell.args(["-ec", &format!("exec 2>&1; IFS=; {script}")]).current_dir(self.dir.path());
         let server = format!("127.0.0.1:{}", self.cluster.nodes[0].http_port);
         shell.env("S", BINARY).env("STEGCLUSTER_SERVERS", server);

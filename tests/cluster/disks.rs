@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 
 use stegcluster_api::cluster::{NodeCondition, Role};
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::{known_command, skip};
 use stegcluster_platform::clock;
 
 use crate::support::{
@@ -246,13 +245,13 @@ impl Ext4Mount {
     fn mount(image: PathBuf, dir: &Path) -> Option<Self> {
         fs::create_dir_all(dir).unwrap();
         fs::File::create(&image).and_then(|file| file.set_len(256 << 20)).unwrap();
-        let mkfs = Command::new("mkfs.ext4").arg("-q").arg(&image).status();
+        let mkfs = known_command("mkfs.ext4").arg("-q").arg(&image).status();
         let this = Self { image, dir: dir.to_owned() };
         (mkfs.is_ok_and(|status| status.success()) && this.remount()).then_some(this)
     }
 
     fn remount(&self) -> bool {
-        let mut mount = Command::new("mount");
+        let mut mount = known_command("mount");
         mount.args(["-o", "loop,errors=remount-ro"]).arg(&self.image).arg(&self.dir);
         mount.output().is_ok_and(|output| output.status.success())
     }
@@ -268,19 +267,19 @@ impl Ext4Mount {
     }
 
     fn unmount(&self) {
-        let _ = Command::new("umount").arg(&self.dir).status();
+        let _ = known_command("umount").arg(&self.dir).status();
     }
 
     fn repair(&self) {
         self.unmount();
-        let _ = Command::new("e2fsck").args(["-p", "-f"]).arg(&self.image).output();
+        let _ = known_command("e2fsck").args(["-p", "-f"]).arg(&self.image).output();
         assert!(self.remount(), "the remount failed");
     }
 }
 
 impl Drop for Ext4Mount {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.dir).status();
+        let _ = known_command("umount").arg("-l").arg(&self.dir).status();
     }
 }
 

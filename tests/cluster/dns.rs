@@ -3,12 +3,12 @@
 
 use std::fs;
 use std::net::{IpAddr, UdpSocket};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_fixtures::{has_kernel_file, skip};
+use stegcluster_fixtures::{has_kernel_file, known_command, skip};
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
@@ -107,7 +107,7 @@ impl DnsLan {
     }
 
     fn run(&self, index: usize, args: &[&str]) -> Output {
-        let mut command = Command::new("ip");
+        let mut command = known_command("ip");
         command.args(["netns", "exec", &self.lan.spokes[index]]).args(args);
         command.output().unwrap()
     }

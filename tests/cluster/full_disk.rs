@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use stegcluster_api::cluster::{NodeCondition, Role};
 use stegcluster_api::limits::DISK_LOW_BYTES;
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::{known_command, skip};
 
 use crate::erasure::files_with;
 use crate::support::{Client, Cluster, command, commit_all};
@@ -39,7 +38,7 @@ impl Tmpfs {
     fn mount(dir: &Path, mib: usize) -> Option<Self> {
         fs::create_dir_all(dir).unwrap();
         let size = format!("size={mib}m");
-        let mut mount = Command::new("mount");
+        let mut mount = known_command("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "stegcluster-test"]).arg(dir);
         let mounted = mount.output().is_ok_and(|output| output.status.success());
         mounted.then(|| Self(dir.to_owned()))
@@ -63,7 +62,7 @@ impl Tmpfs {
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+        let _ = known_command("umount").arg("-l").arg(&self.0).status();
     }
 }
 

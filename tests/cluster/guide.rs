@@ -19,9 +19,8 @@
 //! terminal.
 
 use std::fs;
-use std::process::Command;
 
-use stegcluster_fixtures::has_tools;
+use stegcluster_fixtures::known_command;
 use tempfile::TempDir;
 
 use crate::machines::{FOUNDERS, Machines, on_machines, static_binary};
@@ -321,18 +320,21 @@ fn four_tests_work_as_documented() {
     });
 }
 
-/// The script checks its own results.
+/// The script checks its own results. `.ci/run` runs the demo with all tools.
 #[test]
-fn demo_passes() {
+fn demo_passes_without_its_optional_tools_and_says_so() {
+    const NEEDED: &str = "bash cat cmp cp dirname env grep mkdir mktemp printenv rm seq sleep tee";
     let _lock = serial_lock();
-    if !has_tools(&["jpegtran", "djpeg", "cjpeg"]) {
-        return;
-    }
     let dir = TempDir::new().unwrap();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/scripts/demo.sh");
-    let output = Command::new(script).arg(BINARY).arg(dir.path()).output().unwrap();
+    let demo = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/scripts/demo.sh");
+    let script = format!(r#"mkdir bin; ln -s $(type -P {NEEDED}) bin; PATH=$PWD/bin "$@""#);
+    let mut shell = known_command("bash");
+    shell.args(["-ec", &script, "bash", demo, BINARY, "."]).current_dir(&dir);
+    let output = shell.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(dir.path().join("leak.html").exists() && dir.path().join("drill.html").exists());
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("these tools are missing: curl djpeg jpegtran."), "{text}");
 }
 
 #[test]

@@ -7,12 +7,12 @@
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Output};
 
 use itertools::Itertools as _;
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_fixtures::has_tools;
+use stegcluster_fixtures::{has_tools, known_command};
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, in_netns, skip_without_lan};
@@ -171,7 +171,7 @@ impl Machines {
         let restore_env = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
         let script = format!("{restore_env}\n{script}");
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new("env");
+        let mut command = known_command("env");
         match &self.network {
             Network::Lan(lan) => {
                 command.args(["ip", "netns", "exec", &lan.spokes[index_of(machine)]])
@@ -181,14 +181,11 @@ impl Machines {
                 command.arg(format!("STEGCLUSTER_SERVERS=127.0.0.1:{}", self.http_port(machine)))
             }
         };
-        stegcluster_fixtures::without_user_settings(&mut command)
+        command
             .args(["bash", "-c", &script])
             .current_dir(self.home(machine))
             .env("PATH", format!("{}:{path}", self.dir.path().display()))
-            .env("NO_COLOR", "1")
-            .env("no_proxy", "*")
-            .env("HOME", self.home(machine))
-            .stdin(Stdio::null());
+            .env("HOME", self.home(machine));
         command
     }
 
@@ -196,8 +193,10 @@ impl Machines {
     pub fn run(&self, machine: &str, script: &str) -> Output {
         let environment = self.home(machine).join(".environment");
         // `-a` exports every variable, so that `export -p` shows it.
-        let script =
-            format!("set -ea\n{script}\n{{ export -p; declare -f; }} > {}", environment.display());
+        let script = format!(
+            "set -ea\n{script}\n{{ export -p; declare -f; }} > '{}'",
+            environment.display()
+        );
         self.command(machine, &script).output().unwrap()
     }
 

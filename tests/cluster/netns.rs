@@ -2,10 +2,11 @@
 //! are skipped without root and iproute2.
 
 use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use stegcluster_api::cluster::Role;
+use stegcluster_fixtures::known_command;
 
 use crate::deployment::metric;
 use crate::support::{Client, Cluster, Host, commit_all};
@@ -112,7 +113,7 @@ fn port(index: usize) -> String {
 }
 
 fn ip(args: &[&str]) -> Result<(), String> {
-    let output = Command::new("ip").args(args).stdin(Stdio::null()).output();
+    let output = known_command("ip").args(args).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("ip: {error}"))?;
     if output.status.success() {
         return Ok(());

@@ -2,10 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::{known_command, skip};
 
 use crate::support::{BINARY, Cluster, command};
 
@@ -67,7 +66,7 @@ fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
 
 /// Starts `size` nodes, each as process 1. Returns `None` if this user may not do that.
 fn containers(size: usize, settings: &[&str]) -> Option<Cluster> {
-    let probe = Command::new(AS_PROCESS_1[0]).args(&AS_PROCESS_1[1..]).arg("--version").output();
+    let probe = known_command(AS_PROCESS_1[0]).args(&AS_PROCESS_1[1..]).arg("--version").output();
     if !probe.as_ref().is_ok_and(|output| output.status.success()) {
         skip(&format!("this user cannot start a process 1: {probe:?}"));
         return None;

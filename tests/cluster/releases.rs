@@ -2,10 +2,10 @@
 //! files.
 
 use std::fs;
-use std::process::Command;
 
 use image::imageops::FilterType;
 use stegcluster_api::codec::RecordsResponse;
+use stegcluster_fixtures::known_command;
 
 use crate::support::{Cluster, command};
 use crate::upgrade::contents;
@@ -106,7 +106,7 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
 fn unpack(release: &Release) -> Cluster {
     let cluster = Cluster::configured(3, &[]);
     let args = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
-    assert!(Command::new("tar").args(args).current_dir(cluster.dir()).status().unwrap().success());
+    assert!(known_command("tar").args(args).current_dir(cluster.dir()).status().unwrap().success());
     cluster
 }
 

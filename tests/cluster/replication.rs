@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 #[cfg(target_os = "linux")]
+use stegcluster_fixtures::known_command;
+
 use crate::disks::{STUCK, faulty_cluster, inject};
 use crate::support::{Client, Cluster, commit_all, free_port};
 
 fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    assert!(known_command("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 /// Stops a node, copies its data directory, and restarts it. Returns the copy's path.

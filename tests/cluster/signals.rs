@@ -1,12 +1,12 @@
 //! Tests signals. SIGTERM ends even a node that hangs. After SIGHUP, a daemon keeps running, and a
 //! node attached to a terminal exits.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_config::datadir::DataDir;
-use stegcluster_fixtures::has_terminal;
+use stegcluster_fixtures::{has_terminal, known_command};
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
 
@@ -30,9 +30,9 @@ fn node_exits_when_its_terminal_closes() {
         return;
     }
     let mut cluster = Cluster::configured(1, &[]);
-    let line = format!("'{BINARY}' {}", cluster.args(0).join(" "));
+    let line = format!("'{BINARY}' '{}'", cluster.args(0).join("' '"));
     // `script` gives the node a terminal, which disappears when `script` is killed.
-    let mut terminal = Command::new("script");
+    let mut terminal = known_command("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).stdout(Stdio::null());
     let mut terminal = terminal.spawn().unwrap();
     let client = cluster.nodes[0].client.clone();
@@ -54,7 +54,7 @@ fn sigterm_ends_a_node_that_hangs() {
     let dir = tempfile::tempdir().unwrap();
     // Reading a FIFO blocks until somebody writes to it.
     let cover = dir.path().join("cover");
-    assert!(Command::new("mkfifo").arg(&cover).status().unwrap().success());
+    assert!(known_command("mkfifo").arg(&cover).status().unwrap().success());
     let mut cluster = Cluster::configured(1, &[&format!("cover={}", cover.display())]);
     cluster.start(0);
     // Without blocking, a writer can open a FIFO only while it has a reader.

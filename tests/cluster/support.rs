@@ -11,13 +11,14 @@ use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::codec::RecordsResponse;
+use stegcluster_fixtures::known_command;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 use tempfile::{NamedTempFile, TempDir};
@@ -320,7 +321,7 @@ impl Process {
         let command = match netns {
             None => command(args),
             // `ip` replaces itself with the binary, so signals reach the node.
-            Some(netns) => clean_command("ip", &["netns", "exec", netns, BINARY], args),
+            Some(netns) => launch_command("ip", &["netns", "exec", netns, BINARY], args),
         };
         Self::spawn(command, log, env)
     }
@@ -363,18 +364,14 @@ impl Drop for Process {
     }
 }
 
-/// Returns a command that runs the binary. Removes the caller's home directory and `STEGCLUSTER_`
-/// variables.
+/// Returns a command that runs the binary in a known environment, without a home directory.
 pub fn command(args: &[String]) -> Command {
-    clean_command(BINARY, &[], args)
+    launch_command(BINARY, &[], args)
 }
 
-fn clean_command(program: &str, prefix: &[&str], args: &[String]) -> Command {
-    let mut command = Command::new(program);
-    command.args(prefix).args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
-    // A backtrace would hide the panic message, because only the last lines of a log are shown.
-    command.env("RUST_BACKTRACE", "0");
-    stegcluster_fixtures::without_user_settings(&mut command);
+fn launch_command(program: &str, prefix: &[&str], args: &[String]) -> Command {
+    let mut command = known_command(program);
+    command.args(prefix).args(args);
     command
 }
 
@@ -544,7 +541,7 @@ impl Cluster {
 
     /// Like [`Self::start`], but `launcher` replaces the binary's path in the command line.
     pub fn start_with(&mut self, index: usize, launcher: &[&str]) {
-        let command = clean_command(launcher[0], &launcher[1..], &self.args(index));
+        let command = launch_command(launcher[0], &launcher[1..], &self.args(index));
         let node = &mut self.nodes[index];
         node.process = Some(Process::spawn(command, &node.log, &node.env));
     }

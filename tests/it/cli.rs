@@ -1,11 +1,15 @@
 //! Tests the output of the command line, and its exit codes.
 
-use std::process::{Command, Output};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Output, Stdio};
 
-/// Runs the binary without the caller's home directory and `STEGCLUSTER_` variables.
+use stegcluster_fixtures::known_command;
+
+use crate::workspace::Workspace;
+
+/// Runs the binary in a known environment, without a home directory.
 pub(crate) fn stegcluster(args: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
-    stegcluster_fixtures::without_user_settings(&mut command);
+    let mut command = known_command(env!("CARGO_BIN_EXE_stegcluster"));
     command.args(args).envs(environment.iter().copied()).output().unwrap()
 }
 
@@ -293,11 +297,36 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
     let args =
         ["serve", "--init", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
     let args = [&args[..], &[path.to_str().unwrap()]].concat();
-    let output = stegcluster(&args, &[]);
-    let text = stderr(&output);
-    assert_eq!(output.status.code(), Some(2), "{text}");
-    let last = text.lines().last().unwrap();
-    assert!(last.starts_with("stegcluster: ") && last.contains(&address), "{text}");
+    let text = usage_error(&args, &[]);
+    let start = format!("stegcluster: cannot listen on {address}");
+    for part in [&start, "Address already in use", "--listen"] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn only_a_node_that_starts_warns_of_its_machine_and_its_settings() {
+    const WARNINGS: [&str; 3] = ["may open only 500 files", "can be read by", "--open"];
+    let dir = Workspace::new();
+    dir.write("bad-tokens", "nonsense");
+    let serve = "ulimit -n 500; echo 'a secret that is long enough' >secret; chmod 644 secret
+        exec $S serve --init --open --listen 127.0.0.1:0 --raft-listen 127.0.0.1:0 \
+        --cluster-secret-file secret";
+    // The node checks its data directory first, and its tokens last.
+    for flags in ["/dev/null/x", "n1 --tokens bad-tokens", "n2 --tokens bad-tokens --supervise"] {
+        let output = dir.run(&format!("{serve} --data-dir {flags}"));
+        let text = stderr(&output);
+        assert_eq!((output.status.code(), text.lines().count()), (Some(2), 1), "{flags}: {text}");
+    }
+
+    let mut shell = dir.command("sh");
+    shell.args(["-ec", &format!("{serve} --data-dir n3")]).stderr(Stdio::piped());
+    let mut node = shell.spawn().unwrap();
+    let lines = BufReader::new(node.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let log: String = lines.take_while(|line| !line.contains("node started")).collect();
+    node.kill().unwrap();
+    node.wait().unwrap();
+    assert!(WARNINGS.iter().all(|warning| log.contains(warning)), "{log}");
 }
 
 #[cfg(target_os = "linux")]

@@ -1,12 +1,13 @@
 //! Tests `serve --config` and `--print-config` with the real binary.
 
-use std::process::{Command, Output};
+use std::process::Output;
+
+use stegcluster_fixtures::known_command;
 
 use crate::cli::{stderr, stdout};
 
 fn serve(args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
-    stegcluster_fixtures::without_user_settings(&mut command);
+    let mut command = known_command(env!("CARGO_BIN_EXE_stegcluster"));
     command.env("HOME", "/nonexistent").arg("serve").args(args).output().unwrap()
 }
 
@@ -157,7 +158,8 @@ fn paths_in_a_file_are_relative_to_that_file() {
     std::fs::write(&file, yaml).unwrap();
     let output = serve(&["--config", file.to_str().unwrap(), "--cover=c.png", "--print-config"]);
     let text = String::from_utf8(output.stdout).unwrap();
-    let text = text.replace(dir.path().to_str().unwrap(), "DIR");
+    // A path with a space has quotes.
+    let text = text.replace(dir.path().to_str().unwrap(), "DIR").replace('"', "");
     for setting in [
         "data_dir: DIR/state/n1 ",
         " dir: DIR ",
@@ -175,12 +177,11 @@ fn the_systemd_unit_respects_data_dir() {
     let unit = include_str!("../../packaging/systemd/stegcluster@.service").replace("%i", "n1");
     let values = |key: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(key));
     let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("cluster.yaml");
-    std::fs::write(&file, "data_dir: /srv/steg/{id}\n").unwrap();
+    std::fs::write(dir.path().join("cluster.yaml"), "data_dir: /srv/steg/{id}\n").unwrap();
     let start = values("ExecStart=").next().unwrap();
-    let start = start.replace("/etc/stegcluster/cluster.yaml", file.to_str().unwrap());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
-    command.env_clear().envs(values("Environment=").filter_map(|pair| pair.split_once('=')));
+    let start = start.replace("/etc/stegcluster/", "");
+    let mut command = known_command(env!("CARGO_BIN_EXE_stegcluster"));
+    command.current_dir(&dir).envs(values("Environment=").filter_map(|pair| pair.split_once('=')));
     let output = command.args(start.split(' ').skip(1)).arg("--print-config").output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("data_dir: /srv/steg/n1 "), "{text}");

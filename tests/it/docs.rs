@@ -254,6 +254,24 @@ fn every_command_in_the_pages_parses() {
 
 /// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
+fn no_curl_asks_a_proxy_for_a_node() {
+    let mut checked = 0;
+    let extensions = [".md", ".sh", ".rs", ".js", ".html"];
+    let scripts = ["src", "packaging", "tests/packaging"].map(|dir| files(dir, &extensions));
+    for path in files(".", &[".md"]).into_iter().chain(scripts.into_iter().flatten()) {
+        let text = fs::read_to_string(&path).unwrap();
+        for call in text.split("curl -").skip(1).filter_map(|rest| rest.lines().next()) {
+            checked += 1;
+            // The line of `members invite --install` must be short, and has an empty `-x` instead.
+            let is_direct = call.contains("noproxy '*'") || call.contains("x \"\"");
+            let is_download = call.contains("https://sh.rustup.rs");
+            assert!(is_direct || is_download, "{}: curl -{call}", name(&path));
+        }
+    }
+    assert!(checked > 10, "only {checked} calls were found");
+}
+
+#[test]
 fn runnable_blocks_have_valid_tags() {
     let machines = ["n1", "n2", "n3", "all"];
     let modes = ["stays", "until", "beside", "diagnoses", "stops", "pastes"];

@@ -6,8 +6,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use stegcluster_fixtures::known_command;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
@@ -28,7 +28,7 @@ fn independent_reader_extracts_every_method() {
     fs::write(&phrase_file, "\u{feff}correct horse u\u{308}\r\n".repeat(100)).unwrap();
     let passphrase = Passphrase::new("correct horse \u{fc}\n".repeat(100)).unwrap();
     let read = |image: &Path, with_passphrase: bool| {
-        let mut reader = Command::new(&python);
+        let mut reader = known_command(&python);
         // Otherwise numpy starts a thread for each core, and they spin.
         reader.env("OPENBLAS_NUM_THREADS", "1");
         reader.arg(root.join("docs/read_stego.py")).arg(image);
@@ -118,7 +118,7 @@ fn covers() -> [Vec<u8>; 3] {
 fn python_with_packages() -> Option<PathBuf> {
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reader/bin/python3");
     [venv, "python3".into()].into_iter().find(|python: &PathBuf| {
-        let probed = Command::new(python).args(["-c", PROBE]).output();
+        let probed = known_command(python).args(["-c", PROBE]).output();
         probed.is_ok_and(|output| output.status.success())
     })
 }

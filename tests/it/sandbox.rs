@@ -3,11 +3,11 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
-use stegcluster_fixtures::{has_kernel_file, skip};
+use stegcluster_fixtures::{has_kernel_file, known_command, skip};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::{Image, ImageFile};
 use stegcluster_imaging::subprocess::{self, SandboxCheck};
@@ -69,7 +69,7 @@ fn child_ends_when_its_parent_is_killed() {
         "format": "Heic", "file_bytes": 1 << 20, "memory_bytes": 512 << 20, "cpu_s": 10,
     });
     let script = r#"exec 3<&0; "$0" --internal-image-decoder "$1" <&3 & echo started; wait"#;
-    let mut command = Command::new("sh");
+    let mut command = known_command("sh");
     command.args(["-c", script, BINARY, &task.to_string()]);
     let mut parent = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut stdin = parent.stdin.take().unwrap();
@@ -95,7 +95,7 @@ fn child_cannot_map_much_more_than_its_memory_limit() {
     let task = serde_json::json!({
         "format": "Heic", "file_bytes": 1 << 20, "memory_bytes": MEMORY_BYTES, "cpu_s": 10,
     });
-    let mut command = Command::new(BINARY);
+    let mut command = known_command(BINARY);
     command.args(["--internal-image-decoder", &task.to_string()]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     // This is more than a pipe holds. So the child has set its limits, and waits for the rest.

@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
-use stegcluster_fixtures::without_user_settings;
+use stegcluster_fixtures::known_command;
+
+use crate::cli::stdout;
+use crate::workspace::Workspace;
 
 /// Runs `script` in the repository. Returns its exit code and all that it has printed.
 fn run(script: &str) -> (Option<i32>, String) {
-    let mut bash = Command::new("bash");
+    let mut bash = known_command("bash");
     bash.args(["-c", &format!("exec 2>&1; {script}")]).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let output = without_user_settings(&mut bash).output().unwrap();
+    let output = bash.output().unwrap();
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }
 
@@ -67,4 +69,33 @@ fn setup_outlasts_a_dead_source_and_gives_up_with_the_whole_command() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn rocksdb_compiles_with_and_without_its_cache() {
+    let dir = Workspace::new();
+    dir.write("rocksdb_lib_sources.txt", "db.cc\n");
+    dir.write("rocksdb/db.cc", "int answer() { return 42; }\n");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/scripts/c++.sh");
+    let compile = |home: &str| {
+        let line = format!("rm -f db.o; {home} PROFILE=debug '{script}' -o db.o -c rocksdb/db.cc");
+        dir.ok(&format!("{line}; grep -q answer db.o"));
+    };
+    // The second run finds the object in the cache.
+    ["HOME=/dev/null", "", "HOME=.", "HOME=."].into_iter().for_each(compile);
+    assert_eq!(dir.ok("ls .cache/stegcluster/rocksdb").lines().count(), 1);
+}
+
+#[test]
+fn scripts_and_tests_pass_on_the_same_few_variables() {
+    let caller = "http_proxy=x TMPDIR='/a b' LD_LIBRARY_PATH=/lib HOME=/home TZ=UTC";
+    let (_, text) = run(&format!("{caller} packaging/scripts/with-known-environment.sh A=1 env"));
+    let variables: Vec<_> = text.lines().filter(|line| !line.contains("PATH=")).collect();
+    assert_eq!(variables, ["TMPDIR=/a b", "A=1"]);
+    assert!(text.contains("LD_LIBRARY_PATH=/lib\n") && text.contains("\nPATH="), "{text}");
+
+    // Cargo gives each test this variable.
+    assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
+    let text = stdout(&known_command("env").output().unwrap());
+    assert!(text.contains("PATH=") && !text.contains("CARGO_MANIFEST_DIR"), "{text}");
 }

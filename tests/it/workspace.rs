@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use stegcluster_fixtures::images::PHOTO;
+use stegcluster_fixtures::known_command;
 use tempfile::TempDir;
 
 use crate::cli::{stderr, stdout};
@@ -37,8 +38,7 @@ impl Workspace {
     pub fn command(&self, program: &str) -> Command {
         // The shell splits these variables into words, so they cannot hold a path with a space.
         let bin = Path::new(env!("CARGO_BIN_EXE_stegcluster")).parent().unwrap().display();
-        let mut command = Command::new(program);
-        stegcluster_fixtures::without_user_settings(&mut command);
+        let mut command = known_command(program);
         command.current_dir(self.0.path());
         command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
         command.env("S", "stegcluster");

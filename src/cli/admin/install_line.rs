@@ -71,9 +71,8 @@ pub fn prefix(program: &Program, members: &[Contact], has_tls: bool) -> Result<S
 mod tests {
     use std::io::{self, BufRead as _, BufReader, Read, Write as _};
     use std::net::TcpListener;
-    use std::process::Command;
 
-    use stegcluster_fixtures::has_tools;
+    use stegcluster_fixtures::{has_tools, known_command};
     use tempfile::TempDir;
 
     use super::*;
@@ -106,7 +105,7 @@ mod tests {
         let line =
             format!("{} stegcluster serve --id n2", prefix(program, members, false).unwrap());
         assert_eq!((line.lines().count(), line.matches('\'').count()), (1, 2));
-        let mut shell = Command::new("sh");
+        let mut shell = known_command("sh");
         shell.args(["-c", &line]).env("HOME", home.path()).env("http_proxy", "127.0.0.1:1");
         let files = || std::fs::read_dir(home.path().join(".local/bin")).map_or(0, Iterator::count);
         let files_before = files();

@@ -1,6 +1,7 @@
 //! Compiles the C libraries that tests preload into a node. Every machine that builds RocksDB has
 //! `cc`.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,5 +22,7 @@ pub fn compile_preload(name: &str) -> Preload {
     cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&new).args([&source, "-ldl"]);
     assert!(cc.status().unwrap().success(), "{source} does not compile");
     std::fs::rename(&new, &library).unwrap();
-    vec![("LD_LIBRARY_PATH", dir.to_owned()), ("LD_PRELOAD", file_name)]
+    let inherited = env::var_os("LD_LIBRARY_PATH");
+    let dirs = [dir.to_owned()].into_iter().chain(inherited.iter().flat_map(env::split_paths));
+    vec![("LD_LIBRARY_PATH", env::join_paths(dirs).unwrap().into()), ("LD_PRELOAD", file_name)]
 }

@@ -25,7 +25,8 @@ reason=$(tests/python.sh "$venv" "$wanted") || skip e2e/api "$reason"
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
-timeout "${API_TEST_SECONDS:-1200}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json?internal=true" \
+timeout "${API_TEST_SECONDS:-1200}" "${known_environment[@]}" "$venv/bin/st" \
+  --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json?internal=true" \
   --header "Authorization: Bearer $token" --request-timeout 60 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \

@@ -42,15 +42,22 @@ if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then
 fi
 
 echo "browser tests: $("$chromium" --version 2>/dev/null), Node $(node --version), $binary"
-export STEGCLUSTER="$binary" CHROMIUM="$chromium"
+home=$(mktemp -d)
+trap 'rm -rf "$home"' EXIT
+# A version manager's `node` is a script that needs the caller's environment, so ask for the real one.
+node_test=("$(node -p process.execPath)" --test --test-reporter=spec)
+known_environment=(../../../packaging/scripts/with-known-environment.sh
+  "HOME=$home" "STEGCLUSTER=$binary" "CHROMIUM=$chromium")
 if [ -z "$reader" ]; then
-  node --test --test-reporter=spec dashboard.test.mjs
+  "${known_environment[@]}" "${node_test[@]}" dashboard.test.mjs
   # The simulated laptops need a network of their own. A user without that privilege becomes root of
   # a user namespace.
   have ip || skip e2e/browser/laptops 'There is no ip (Debian: apt-get install iproute2).'
   for namespaces in -mn -rmn; do
     if unshare "$namespaces" mount -t tmpfs none /run 2>/dev/null; then
-      exec unshare "$namespaces" sh -c 'mount -t tmpfs none /run && exec node --test --test-reporter=spec laptops.test.mjs'
+      unshare "$namespaces" sh -c 'mount -t tmpfs none /run && exec "$@"' sh \
+        "${known_environment[@]}" "${node_test[@]}" laptops.test.mjs
+      exit
     fi
   done
   skip e2e/browser/laptops 'This user may not create network namespaces.'
@@ -58,4 +65,4 @@ fi
 
 firefox=${FIREFOX:-$(command -v firefox || command -v firefox-esr || true)}
 [ -n "$firefox" ] || skip e2e/browser 'There is no Firefox (Debian: apt-get install firefox-esr).'
-READER=$reader FIREFOX=$firefox exec node --test --test-reporter=spec reader.test.mjs
+"${known_environment[@]}" "READER=$reader" "FIREFOX=$firefox" "${node_test[@]}" reader.test.mjs

@@ -8,4 +8,4 @@ for tool in python3 curl wrk; do
   command -v $tool >/dev/null || skip e2e/outside "$tool is not installed"
 done
 [ -e /proc/thread-self/children ] || skip e2e/outside 'this kernel has no /proc/thread-self/children'
-exec "$here/run.py" "$@"
+exec "$here/../../../packaging/scripts/with-known-environment.sh" "$here/run.py" "$@"

@@ -21,4 +21,5 @@ mod robust;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod scripts;
+mod start;
 mod workspace;

@@ -13,7 +13,6 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     OUTDATED, invite_advice, is_loopback_host, outdated_advice, wrong_id,
 };
-use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::{self, are_own, is_neighbour, source_for};
@@ -26,23 +25,8 @@ use crate::nodes::{
     Contact, Endpoint, NodeList, PORT_DEFAULT, PeerConfig, Topology, is_default_raft_addr,
 };
 use crate::saved::{SavedMember, is_sole_founder};
+use crate::serve_config::Entry;
 use crate::settings::NodeSettings;
-
-/// How a node gets into a cluster. A node that is a member already skips that step.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Entry {
-    /// It is a member that runs without its cluster, so that the user can look into its data. It
-    /// opens no Raft port, and the machine does not remember this start.
-    Isolated,
-    /// It forms a cluster of one, which others may join.
-    Init,
-    /// It forms a cluster with all nodes of its list, or joins theirs with the secret.
-    Form,
-    /// It joins the cluster that issued this invitation.
-    Invited(Invitation),
-    /// It forms no cluster: it is a member, or joins with the secret.
-    Join,
-}
 
 /// The fields of a `ServeConfig` that say where its node and the others are.
 pub(super) struct NetworkSettings {
@@ -352,7 +336,7 @@ fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String>
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use stegcluster_api::ident::ClusterUuid;
-    use stegcluster_platform::auth::{ClusterSecret, InvitationId};
+    use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
     use uuid::Uuid;
 
     use super::*;

@@ -8,14 +8,19 @@ use std::fmt::Display;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use itertools::Itertools as _;
+use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 
 use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::tls::TlsSettings;
 use crate::{settings, values};
 
+/// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`,
+/// because nobody has asked for another ledger.
+pub const RESTART_VARIABLE: &str = "STEGCLUSTER_RESTARTED";
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
 const OTHER_VARIABLES: [&str; 10] = [
-    crate::resolve::RESTART_VARIABLE,
+    RESTART_VARIABLE,
     INHERITED_TOKEN_VARIABLE,
     "STEGCLUSTER_CA",
     "STEGCLUSTER_CONFIG",
@@ -154,6 +159,15 @@ impl Layer {
         let key =
             mismatch.keys.iter().copied().find(|key| self.has(key)).unwrap_or(mismatch.keys[0]);
         ConfigError::Value { at: self.source(key), key: key.to_owned(), cause: mismatch.cause }
+    }
+
+    /// Returns what a command trusts by these settings: the CA and the node's certificate, as far
+    /// as this host has them. Returns `None` if TLS is off. Blocks on the disk.
+    ///
+    /// # Errors
+    /// A path is empty, or the CA's file has no readable certificate.
+    pub fn root_certs(&self) -> Result<Option<RootCerts>> {
+        self.parse::<TlsSettings>()?.root_certs().map_err(|mismatch| self.locate(mismatch))
     }
 
     /// Parses the settings that `T` declares.

@@ -28,9 +28,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::nodes::Contact;
+use crate::serve_config::{Entry, ServeConfig};
 pub use crate::user_dirs::LocalNode;
 use crate::user_dirs::{RememberedMembership, UserDirs};
-use crate::{Contact, Entry, ServeConfig};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";

@@ -11,16 +11,18 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
 use crate::datadir::DataDirError;
+use crate::defaults;
 use crate::dir_choice::{has_member, no_member};
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::file::scalar;
-use crate::join::{Entry, NetworkSettings};
+use crate::join::NetworkSettings;
 use crate::layer::Layer;
+pub use crate::layer::RESTART_VARIABLE;
 use crate::nodes::{NodeList, can_bind, client_addresses};
 use crate::saved::{SavedSettings, flag};
+use crate::serve_config::{Entry, ServeConfig};
 use crate::settings::{self, NodeSettings, Settings};
 use crate::user_dirs::UserDirs;
-use crate::{ServeConfig, defaults};
 
 /// The cluster's name, unless the setting `cluster` gives one.
 pub const CLUSTER_DEFAULT: &str = "stegcluster";
@@ -28,9 +30,6 @@ pub const CLUSTER_DEFAULT: &str = "stegcluster";
 const REQUESTS_MIB_MIN: u64 = 64;
 /// The environment variable that names the configuration file if `--config` is not given.
 pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
-/// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`,
-/// because nobody has asked for another ledger.
-pub const RESTART_VARIABLE: &str = "STEGCLUSTER_RESTARTED";
 
 /// The settings from each source. Earlier sources override later ones.
 #[derive(Debug, Clone, Default)]

@@ -19,8 +19,8 @@ use crate::datadir::{
 };
 use crate::error::Source;
 use crate::layer::Layer;
-use crate::nodes::{Endpoint, Machine};
-use crate::{Contact, Entry, ServeConfig};
+use crate::nodes::{Contact, Endpoint, Machine};
+use crate::serve_config::{Entry, ServeConfig};
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];

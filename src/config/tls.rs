@@ -7,7 +7,6 @@ use stegcluster_platform::auth::{RootCerts, TlsFiles};
 
 use crate::error::{Mismatch, Result};
 use crate::heading;
-use crate::layer::Layer;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct TlsSettings {
@@ -59,23 +58,17 @@ impl TlsSettings {
         let key = key.ok_or_else(|| missing("tls.key"))?;
         Ok(Some(TlsFiles { cert, key, ca }))
     }
-}
 
-impl Layer {
-    /// Returns what a command trusts by these settings: the CA and the node's certificate, as far
-    /// as this host has them. Returns `None` if TLS is off. Blocks on the disk.
-    ///
-    /// # Errors
-    /// A path is empty, or the CA's file has no readable certificate.
-    pub fn root_certs(&self) -> Result<Option<RootCerts>> {
-        let tls = self.parse::<TlsSettings>()?.completed();
-        if tls == TlsSettings::default() {
+    /// Returns the CA and the node's certificate, as far as this host has them, or `None` if TLS is
+    /// off. Blocks on the disk.
+    pub fn root_certs(&self) -> Result<Option<RootCerts>, Mismatch> {
+        let tls = self.completed();
+        if tls == Self::default() {
             return Ok(None);
         }
         let mut roots = RootCerts::pinned(tls.cert.as_deref().and_then(read_certificate));
         if let Some(ca) = tls.ca.filter(|ca| ca.is_file()) {
-            let unreadable =
-                |cause: String| self.locate(Mismatch::new(&["tls.ca", "tls.dir"], cause));
+            let unreadable = |cause: String| Mismatch::new(&["tls.ca", "tls.dir"], cause);
             roots.extend(RootCerts::read(&ca).map_err(|error| unreadable(error.to_string()))?);
         }
         Ok(Some(roots))
@@ -86,6 +79,7 @@ impl Layer {
 mod tests {
     use super::*;
     use crate::ServeConfig;
+    use crate::layer::Layer;
     use crate::resolve::{Layers, resolve};
 
     fn resolved(settings: &[(&str, &str)]) -> Result<ServeConfig, String> {

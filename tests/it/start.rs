@@ -45,8 +45,10 @@ const STARTS: [&str; 16] = [
     "id=n1 INVITED_ELSEWHERE",
 ];
 
+type CreateState = fn(&Home);
+
 /// The states of a data directory, each with the function that creates it.
-const STATES: [(&str, fn(&Home)); 16] = [
+const STATES: [(&str, CreateState); 16] = [
     ("no node has run", |_| {}),
     ("only a copy of the secret", |home| {
         let dir = home.resolve("init=true").unwrap().data_dir;

@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 
 use stegcluster_platform::clock;
 
-use super::{
-    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, files, io_error,
-    quarantine,
-};
+use super::error::{DataDirError, io_error};
+use super::names::{DURABLE_SEQ_FILE, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND};
+use super::{files, quarantine};
 
 /// The file that lists the absolute paths of the copies, one per line.
 const COPIES_FILE: &str = "copies.txt";

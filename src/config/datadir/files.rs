@@ -10,9 +10,9 @@ use rustix::io::Errno;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 
-use super::{
-    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE,
-    STORE_DIR, io_error,
+use super::error::{DataDirError, io_error};
+use super::names::{
+    DURABLE_SEQ_FILE, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, STORE_DIR,
 };
 
 const TEMPORARY_SUFFIX: &str = ".tmp";

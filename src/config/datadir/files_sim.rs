@@ -6,7 +6,7 @@ use std::path::Path;
 
 use stegcluster_platform::sim::disk;
 
-use super::{DataDirError, io_error};
+use super::error::{DataDirError, io_error};
 
 #[derive(Debug)]
 pub struct Lock;

@@ -15,13 +15,14 @@
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
 //! | `copies.txt` | the paths of the copies that `recover` made |
-//!
-//! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
-//! sorted keys.
 
 mod copies;
+mod error;
 #[cfg_attr(feature = "simulation", path = "files_sim.rs")]
 mod files;
+mod identity;
+mod json;
+mod names;
 mod quarantine;
 
 use std::io;
@@ -29,161 +30,22 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use stegcluster_api::ident::{ClusterUuid, FORMAT, InstanceUuid, NodeName, RaftId};
-use stegcluster_api::machine::REJOIN_ADVICE;
+use stegcluster_api::ident::{FORMAT, InstanceUuid, NodeName};
 use stegcluster_platform::clock;
-use stegcluster_platform::executable::shell_word;
 
-/// The lock file, which contains the running node's process id.
-pub const LOCK_FILE: &str = "LOCK";
-/// The file that stores the [`Identity`].
-pub const IDENTITY_FILE: &str = "identity.json";
-/// The file in which a founder stores how its cluster was formed.
-pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
-/// The file that stores the generated cluster secret.
-pub const SECRET_FILE: &str = "cluster.secret";
-/// The file with the settings that a node keeps for its next start.
-pub const SETTINGS_FILE: &str = "settings.json";
-/// A copy of [`SETTINGS_FILE`]. No peer can restore a node's restrictions.
-pub const SETTINGS_COPY_FILE: &str = "settings.copy.json";
-/// The database's subdirectory.
-pub const STORE_DIR: &str = "store";
-/// The file that stores the last durable sequence number.
-pub const DURABLE_SEQ_FILE: &str = "store.seq";
-/// The file that marks the directory as corrupt.
-pub const MARKER_FILE: &str = "corrupt.json";
-/// The identity that the node had when a peer proved that its data is from before that peer joined.
-const OUTDATED_FILE: &str = "outdated.json";
-/// The parent of the default data directories, below the user's directory for data.
-pub const USER_NODES_PARENT: &str = "stegcluster";
-/// A directory at the root of a file system. A data directory that is a mount point may contain it.
-const LOST_AND_FOUND: &str = "lost+found";
-
-pub use copies::{
+pub use self::copies::{
     START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
 };
-pub use quarantine::QuarantinedDir;
-
-/// The JSON field that contains the checksum.
-const CRC: &str = "crc32";
-
-type Result<T> = std::result::Result<T, DataDirError>;
-
-/// Why a data directory cannot be used. Each message is one line and says what to do.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum DataDirError {
-    #[error(
-        "data directory {} is in use by process {pid}; stop it, or resume it with `fg` if it is suspended",
-        path.display()
-    )]
-    Locked { path: PathBuf, pid: String },
-    #[error(
-        "{} is not empty and not a data directory (it has no {IDENTITY_FILE}); \
-         pass an empty or new directory to --data-dir",
-        path.display()
-    )]
-    Foreign { path: PathBuf },
-    #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
-    NotDataDir { path: PathBuf },
-    #[error(
-        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
-         {REJOIN_ADVICE}. {}", path.display(), restore_advice(path)
-    )]
-    NoIdentity { path: PathBuf },
-    #[error(
-        "data directory {} has format {found}, and stegcluster {} supports up to {FORMAT}; nothing \
-         was changed. Run a version that supports format {found}. To downgrade, take a backup with \
-         that version and restore it into a new cluster",
-        path.display(), env!("CARGO_PKG_VERSION")
-    )]
-    NewerFormat { path: PathBuf, found: u32 },
-    #[error(
-        "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
-         with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
-         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade\" in operate.md",
-        path.display()
-    )]
-    OldVersion { path: PathBuf },
-    #[error(
-        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
-         {owner} is no longer needed, see `stegcluster start-over --help`",
-        path.display()
-    )]
-    OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
-    #[error(
-        "{file} belongs to user {owner}, who could read or replace it, so the node does not start. Run the node \
-         as that user, or choose another path. If you trust its content: sudo chown -R {user} {file}",
-        file = file.display()
-    )]
-    OtherUser { file: PathBuf, owner: u32, user: u32 },
-    #[error(
-        "the node in {} last ran with {flags}, and would now have less protection, so it does not \
-         start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
-         once with --allow-less-protection", path.display()
-    )]
-    LessProtection { path: PathBuf, flags: String },
-    #[error(
-        "the node in {path} is a member of a cluster, but has no secret, so it does not start. Add \
-         the --cluster-secret-file of the other members, or copy their {SECRET_FILE} into {path}. If no \
-         member has a secret, make one with `openssl rand -hex 32`, and give all of them that file with \
-         --cluster-secret-file",
-        path = path.display()
-    )]
-    NoSecret { path: PathBuf },
-    #[error("{} is corrupt: {cause}", path.display())]
-    Corrupt { path: PathBuf, cause: String },
-    #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
-    Io { action: &'static str, path: PathBuf, cause: io::Error },
-}
-
-/// Returns a sentence with the steps that replace the ledger of a single node in `dir` by a backup.
-pub fn restore_advice(dir: &Path) -> String {
-    let dir = shell_word(&dir.to_string_lossy());
-    format!(
-        "To restore a backup, run `stegcluster start-over --data-dir {dir}`, start the node with \
-         `serve --init` and its usual flags, and run `stegcluster backup restore FILE \
-         --cluster-secret-file SECRET` with the old {SECRET_FILE}"
-    )
-}
-
-/// Returns true if a write failed because the disk or the user's quota is full.
-pub fn is_disk_full(cause: &io::Error) -> bool {
-    matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-fn hint(cause: &io::Error) -> &'static str {
-    match cause.kind() {
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "; make the directory writable for this user, with `sudo chown -R` if root has run the node"
-        }
-        _ if is_disk_full(cause) => {
-            "; free some space, or choose a directory on another disk with --data-dir"
-        }
-        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            "; a file is in the way; choose a directory with --data-dir"
-        }
-        _ => "",
-    }
-}
-
-/// A node's persistent identity, stored as JSON so that operators can read it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    /// The directory's data format. A version that does not support it refuses the directory.
-    pub format: u32,
-    /// The node that owns the directory. No other node may start with it.
-    pub node: NodeName,
-    /// Identifies this data directory. A node whose disk was wiped gets a new value.
-    pub instance: InstanceUuid,
-    /// `None` until the node belongs to a cluster.
-    pub cluster_uuid: Option<ClusterUuid>,
-    /// `None` until the cluster assigns an id.
-    pub raft_id: Option<RaftId>,
-}
+pub use self::error::{DataDirError, is_disk_full, restore_advice};
+use self::error::{Result, corrupt, io_error};
+pub use self::identity::Identity;
+use self::identity::parse_identity;
+pub use self::json::load_json;
+use self::json::{load_value, save_json};
+pub use self::names::*;
+pub use self::quarantine::QuarantinedDir;
 
 /// An open, locked data directory. Dropping this value releases the lock.
 #[derive(Debug)]
@@ -453,11 +315,6 @@ pub fn make_private(path: &Path) -> io::Result<bool> {
     changed
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
-    let path = path.to_owned();
-    move |cause| DataDirError::Io { action, path, cause }
-}
-
 /// Returns true if the node in `path` belongs to a cluster, or has begun to adopt one.
 fn is_in_use(path: &Path, identity: &Identity) -> Result<bool> {
     Ok(identity.cluster_uuid.is_some()
@@ -465,74 +322,12 @@ fn is_in_use(path: &Path, identity: &Identity) -> Result<bool> {
         || quarantine::load(path)?.is_some())
 }
 
-fn parse_identity(path: &Path, json: Value) -> Result<Identity> {
-    // Check the format first: a newer identity may have a different structure.
-    let format = json.get("format").and_then(Value::as_u64);
-    if let Some(format) = format.and_then(|format| u32::try_from(format).ok())
-        && format > FORMAT
-    {
-        return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format });
-    }
-    decode_json(&path.join(IDENTITY_FILE), json)
-}
-
-fn load_value(path: &Path) -> Result<Option<Value>> {
-    let Some(bytes) = files::read(path).map_err(io_error("read", path))? else {
-        return Ok(None);
-    };
-    serde_json::from_slice(&bytes).map(Some).map_err(|cause| corrupt(path, cause))
-}
-
-/// Like [`DataDir::load`], but for a directory that is not open.
-///
-/// # Errors
-/// Same as [`DataDir::load`].
-pub fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    let value = load_value(path)?;
-    value.map(|value| decode_json(path, value)).transpose()
-}
-
-fn corrupt(path: &Path, cause: impl std::fmt::Display) -> DataDirError {
-    DataDirError::Corrupt { path: path.to_owned(), cause: cause.to_string() }
-}
-
-fn decode_json<T: DeserializeOwned>(path: &Path, mut value: Value) -> Result<T> {
-    let crc = value.as_object_mut().and_then(|members| members.remove(CRC));
-    match crc.as_ref().map(|crc| crc.as_str().unwrap_or_default()) {
-        None => return Err(corrupt(path, "its checksum is missing")),
-        Some(crc) if crc != checksum(&value) => {
-            return Err(corrupt(path, "its checksum is wrong"));
-        }
-        _ => {}
-    }
-    serde_json::from_value(value).map_err(|cause| corrupt(path, cause))
-}
-
-/// Returns the CRC-32 of `value` as compact JSON with sorted keys.
-fn checksum(value: &Value) -> String {
-    format!("{:08x}", crc32fast::hash(value.to_string().as_bytes()))
-}
-
-fn with_checksum(mut value: Value) -> Value {
-    let crc = checksum(&value);
-    if let Some(members) = value.as_object_mut() {
-        members.insert(CRC.to_owned(), crc.into());
-    }
-    value
-}
-
-fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<()> {
-    let path = dir.join(file);
-    let encoded = serde_json::to_value(value)
-        .and_then(|value| serde_json::to_vec_pretty(&with_checksum(value)));
-    let mut bytes = encoded.map_err(|error| io_error("write", &path)(io::Error::other(error)))?;
-    bytes.push(b'\n');
-    files::replace(dir, file, bytes).map_err(io_error("write", &path))?;
-    files::sync_dir(dir)
-}
-
 #[cfg(test)]
 mod tests {
+    use serde::Deserialize;
+    use stegcluster_api::ident::{ClusterUuid, RaftId};
+
+    use super::json::with_checksum;
     use super::*;
     use std::fs;
 

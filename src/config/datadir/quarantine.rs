@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_platform::clock;
 
-use super::{
-    BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE,
-    STORE_DIR, files, io_error, load_json, save_json,
-};
+use super::error::{DataDirError, io_error};
+use super::files;
+use super::identity::Identity;
+use super::json::{load_json, save_json};
+use super::names::{BOOTSTRAP_FILE, DURABLE_SEQ_FILE, IDENTITY_FILE, MARKER_FILE, STORE_DIR};
 
 /// Name prefix of a quarantine directory. The name ends with a Unix time in seconds.
 const DIR_PREFIX: &str = "quarantine-";

@@ -1,0 +1,122 @@
+//! Why a data directory cannot be used.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use stegcluster_api::ident::{FORMAT, NodeName};
+use stegcluster_api::machine::REJOIN_ADVICE;
+use stegcluster_platform::executable::shell_word;
+
+use super::names::{IDENTITY_FILE, SECRET_FILE};
+
+pub(super) type Result<T> = std::result::Result<T, DataDirError>;
+
+/// Why a data directory cannot be used. Each message is one line and says what to do.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum DataDirError {
+    #[error(
+        "data directory {} is in use by process {pid}; stop it, or resume it with `fg` if it is suspended",
+        path.display()
+    )]
+    Locked { path: PathBuf, pid: String },
+    #[error(
+        "{} is not empty and not a data directory (it has no {IDENTITY_FILE}); \
+         pass an empty or new directory to --data-dir",
+        path.display()
+    )]
+    Foreign { path: PathBuf },
+    #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
+    NotDataDir { path: PathBuf },
+    #[error(
+        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
+         {REJOIN_ADVICE}. {}", path.display(), restore_advice(path)
+    )]
+    NoIdentity { path: PathBuf },
+    #[error(
+        "data directory {} has format {found}, and stegcluster {} supports up to {FORMAT}; nothing \
+         was changed. Run a version that supports format {found}. To downgrade, take a backup with \
+         that version and restore it into a new cluster",
+        path.display(), env!("CARGO_PKG_VERSION")
+    )]
+    NewerFormat { path: PathBuf, found: u32 },
+    #[error(
+        "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
+         with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
+         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade\" in operate.md",
+        path.display()
+    )]
+    OldVersion { path: PathBuf },
+    #[error(
+        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
+         {owner} is no longer needed, see `stegcluster start-over --help`",
+        path.display()
+    )]
+    OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
+    #[error(
+        "{file} belongs to user {owner}, who could read or replace it, so the node does not start. Run the node \
+         as that user, or choose another path. If you trust its content: sudo chown -R {user} {file}",
+        file = file.display()
+    )]
+    OtherUser { file: PathBuf, owner: u32, user: u32 },
+    #[error(
+        "the node in {} last ran with {flags}, and would now have less protection, so it does not \
+         start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
+         once with --allow-less-protection", path.display()
+    )]
+    LessProtection { path: PathBuf, flags: String },
+    #[error(
+        "the node in {path} is a member of a cluster, but has no secret, so it does not start. Add \
+         the --cluster-secret-file of the other members, or copy their {SECRET_FILE} into {path}. If no \
+         member has a secret, make one with `openssl rand -hex 32`, and give all of them that file with \
+         --cluster-secret-file",
+        path = path.display()
+    )]
+    NoSecret { path: PathBuf },
+    #[error("{} is corrupt: {cause}", path.display())]
+    Corrupt { path: PathBuf, cause: String },
+    #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
+    Io { action: &'static str, path: PathBuf, cause: io::Error },
+}
+
+/// Returns a sentence with the steps that replace the ledger of a single node in `dir` by a backup.
+pub fn restore_advice(dir: &Path) -> String {
+    let dir = shell_word(&dir.to_string_lossy());
+    format!(
+        "To restore a backup, run `stegcluster start-over --data-dir {dir}`, start the node with \
+         `serve --init` and its usual flags, and run `stegcluster backup restore FILE \
+         --cluster-secret-file SECRET` with the old {SECRET_FILE}"
+    )
+}
+
+/// Returns true if a write failed because the disk or the user's quota is full.
+pub fn is_disk_full(cause: &io::Error) -> bool {
+    matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+fn hint(cause: &io::Error) -> &'static str {
+    match cause.kind() {
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            "; make the directory writable for this user, with `sudo chown -R` if root has run the node"
+        }
+        _ if is_disk_full(cause) => {
+            "; free some space, or choose a directory on another disk with --data-dir"
+        }
+        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
+            "; a file is in the way; choose a directory with --data-dir"
+        }
+        _ => "",
+    }
+}
+
+pub(super) fn io_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> DataDirError {
+    let path = path.to_owned();
+    move |cause| DataDirError::Io { action, path, cause }
+}
+
+pub(super) fn corrupt(path: &Path, cause: impl std::fmt::Display) -> DataDirError {
+    DataDirError::Corrupt { path: path.to_owned(), cause: cause.to_string() }
+}

@@ -18,7 +18,6 @@ use rustix::process::{
 use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
-use stegcluster_platform::observe::log;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
 use stegcluster_server::node::signals;
@@ -99,8 +98,6 @@ pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
         if restart == Restart::Never || stop.is_triggered() || is_usage_error || is_final {
             return Ok(code);
         }
-        // The node's first start was not refused, so the supervisor's own lines may appear.
-        log::release();
         if started.elapsed() > BACKOFF_RESET_AFTER {
             backoff = BACKOFF_MIN;
         }
@@ -161,7 +158,10 @@ fn start(restart: Restart, attempt: u64, port: Option<&TcpListener>) -> anyhow::
 pub fn exit_with_parent() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        tracing::warn!(machine_lacks = "prctl", cause = %error, "the node would outlive a killed supervisor");
+        tracing::warn!(
+            machine_lacks = "prctl", cause = %error,
+            "the node would outlive a killed supervisor"
+        );
     }
 }
 
@@ -172,12 +172,18 @@ pub fn disable_core_dumps() {
     {
         use rustix::process::{DumpableBehavior, set_dumpable_behavior};
         if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-            tracing::warn!(machine_lacks = "prctl", cause = %error, "this process's memory can be dumped");
+            tracing::warn!(
+                machine_lacks = "prctl", cause = %error,
+                "this process's memory can be dumped"
+            );
         }
     }
     // `RLIMIT_CORE` also covers platforms without `PR_SET_DUMPABLE`.
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
-        tracing::warn!(machine_lacks = "setrlimit", cause = %error, "core dumps cannot be turned off");
+        tracing::warn!(
+            machine_lacks = "setrlimit", cause = %error,
+            "core dumps cannot be turned off"
+        );
     }
 }
 
@@ -210,7 +216,10 @@ pub fn restrict_umask() {
 pub fn raise_fd_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(machine_lacks = "setrlimit", cause = %error, "cannot raise the limit of open files");
+        tracing::warn!(
+            machine_lacks = "setrlimit", cause = %error,
+            "cannot raise the limit of open files"
+        );
     }
 }
 

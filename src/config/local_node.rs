@@ -186,7 +186,10 @@ pub fn announce(config: &ServeConfig) {
     let listening = SocketNamespace::of_this_system()
         .and_then(|namespace| listen(namespace, local_address(config), token));
     if let Err(cause) = listening {
-        tracing::warn!(%cause, "commands cannot discover this node; use --servers");
+        tracing::warn!(
+            machine_lacks = "Unix sockets", %cause,
+            "commands cannot discover this node; use --servers"
+        );
     }
 }
 

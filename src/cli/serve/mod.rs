@@ -106,12 +106,13 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     }
     resolved.check_start(&layers.user_dirs)?;
     let config = &resolved.config;
+    // A supervisor has the admin token in its memory too. It leaves the warnings to its node.
+    process::disable_core_dumps();
     let colour = console::colors_enabled_stderr();
     log::init(config.settings.log_format, &config.settings.log_filter, colour)
         .map_err(anyhow::Error::msg)?;
     if config.settings.supervise && !args.supervised {
-        // The supervisor has the admin token in its memory.
-        process::disable_core_dumps();
+        log::release();
         return process::supervise(process::Restart::AfterCrash { listen: config.listen });
     }
     if args.supervised {
@@ -126,10 +127,17 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if !args.unannounced {
         local_node::announce(&resolved.config);
     }
-    Ok(match node::serve(resolved.config)? {
-        ExitReason::Stopped => exit::OK,
-        ExitReason::Restart => exit::RESTART,
-    })
+    match node::serve(resolved.config).map_err(anyhow::Error::from) {
+        Ok(ExitReason::Stopped) => Ok(exit::OK),
+        Ok(ExitReason::Restart) => Ok(exit::RESTART),
+        Err(error) => {
+            // A refusal needs no other line, but those before a failure may explain it.
+            if exit::from_error(&error) != exit::USAGE {
+                log::release();
+            }
+            Err(error)
+        }
+    }
 }
 
 /// Runs `nodes` nodes that all have the settings in `flags`. They share out its data directory.

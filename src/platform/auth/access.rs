@@ -72,8 +72,7 @@ impl AccessControl {
         warnings: Warnings,
     ) -> Result<Self, AccessError> {
         let file = file.map(|path| {
-            let tokens =
-                read(path).map_err(|cause| AccessError::Tokens { path: path.into(), cause })?;
+            let tokens = read_at_start(path)?;
             check_permissions(path, &warnings);
             Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens) }))
         });
@@ -82,6 +81,14 @@ impl AccessControl {
             .map_err(|cause| AccessError::LocalToken { path: local_token_path.clone(), cause })?;
         let file = file.transpose()?;
         Ok(Self { file, local_token_path, warnings })
+    }
+
+    /// Checks that [`Self::open`] would accept the tokens in `file`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`AccessError::Tokens`].
+    pub fn check_file(file: &Path) -> Result<(), AccessError> {
+        read_at_start(file).map(drop)
     }
 
     /// Returns whether every request needs a token from the operator's file.
@@ -128,6 +135,10 @@ impl AccessControl {
             }
         }
     }
+}
+
+fn read_at_start(path: &Path) -> Result<TokenTable, AccessError> {
+    read(path).map_err(|cause| AccessError::Tokens { path: path.into(), cause })
 }
 
 fn read(path: &Path) -> Result<TokenTable, TokensError> {

@@ -85,8 +85,8 @@ pub fn stderr_queue() -> Option<&'static LogQueue> {
     STDERR.get().map(Arc::as_ref)
 }
 
-/// Writes the lines that were held back since [`init`], and all later ones. Call this once the start
-/// has succeeded, and before any long wait.
+/// Writes the lines that were held back since [`init`], and all later ones. Call this once the
+/// settings have proved usable: before any long wait, and before any change to the node's data.
 pub fn release() {
     if let Some(queue) = stderr_queue() {
         queue.release();
@@ -109,6 +109,7 @@ fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
     if backtrace.status() == BacktraceStatus::Captured {
         text += &backtrace.to_string();
     }
+    queue.release();
     queue.push(text.as_bytes());
     // The process ends with its main thread.
     if name == "main" {

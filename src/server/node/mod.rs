@@ -122,12 +122,10 @@ fn start_and_run(
 ) -> Result<ExitReason, NodeError> {
     old_version::refuse(&config.data_dir)?;
     let restart = RestartRequest::default();
-    if let Some(cause) = check_corruption(&config)? {
-        // The node may wait for its peers for a long time.
-        log::release();
-        if rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped {
-            return Ok(ExitReason::Stopped);
-        }
+    if let Some(cause) = check_corruption(&config)?
+        && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
+    {
+        return Ok(ExitReason::Stopped);
     }
     let dir = config.data_dir.clone();
     match run_until(config.clone(), cover, stop, &restart) {
@@ -195,7 +193,6 @@ fn run_until(
     let result = runtimes.block_on(async {
         let node =
             Node::open(&config, &runtimes, datadir, (cover, credentials), &mut store).await?;
-        log::release();
         node.run(&config, stop, restart).await
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
@@ -295,6 +292,9 @@ impl Node {
             None
         };
         let client_port = net::reserve(config.listen, "client port").await?;
+        // All that a user may have set wrongly is checked. What follows may take long, and changes
+        // the directory.
+        log::release();
         let owned = config.clone();
         let opened = Arc::clone(&datadir);
         runtimes.raft.blocking(move || prepare_data_dir(&owned, &opened)).await;

@@ -11,6 +11,7 @@ use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_config::saved::SavedSettings;
 use stegcluster_config::{Entry, ServeConfig, local_node};
+use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
 };
@@ -82,6 +83,7 @@ impl NodeCredentials {
             SavedSettings::check_restrictions(config)?;
         }
         let tls = config.tls.clone().map(Tls::read).transpose()?;
+        config.settings.tokens.as_deref().map(AccessControl::check_file).transpose()?;
         let mut secret_warnings = Vec::new();
         let secret = match &config.settings.secret_file {
             Some(file) => {

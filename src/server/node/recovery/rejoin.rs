@@ -19,6 +19,7 @@ use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::observe::log;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::runtimes::Runtimes;
@@ -89,6 +90,8 @@ fn request_identity(
     links.move_to(Location::at_start(config));
     let join = JoinRequest { former, ..JoinRequest::new(config, instance, &links) };
     let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();
+    // The node may wait for its peers for a long time.
+    log::release();
     let requesting = async {
         let mut logged_at = None;
         loop {

@@ -16,7 +16,7 @@ mkdir "$scratch/temporary files"
 dead_proxy=http://127.0.0.1:1
 settings=(
   # Nobody can write to the home directory, and Rust is installed elsewhere.
-  "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}"
+  "CARGO_HOME=${CARGO_HOME:-${HOME:-/root}/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-${HOME:-/root}/.rustup}"
   "HOME=$scratch/home" "TMPDIR=$scratch/temporary files"
   {http_proxy,https_proxy,all_proxy,HTTP_PROXY,HTTPS_PROXY,ALL_PROXY}"=$dead_proxy" no_proxy= NO_PROXY=
   TERM=xterm-256color CLICOLOR_FORCE=1 FORCE_COLOR=1 COLUMNS=33 LINES=7
@@ -27,6 +27,8 @@ settings=(
   STEGCLUSTER_TOKEN=the-token-of-a-real-cluster
 )
 
+# These would override the settings above.
+unset XDG_{CACHE,DATA,STATE}_HOME LC_ALL NO_COLOR
 ulimit -n 1024
 umask 077
 # `script` gives the command a terminal, which is narrow.

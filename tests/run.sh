@@ -18,7 +18,7 @@ tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
 # with an empty HAS_NEXTEST, the same tests run in `cargo test`.
 if [ -n "${HAS_NEXTEST-$(command -v cargo-nextest)}" ]; then
   # The extra thread is for tests that mostly wait.
-  threads=$(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1))
+  threads=$(($(env -u OMP_NUM_THREADS nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1))
   runner=(cargo nextest run --profile make --test-threads "$threads" "${dev[@]}")
 else
   runner=(cargo test --no-fail-fast "${dev[@]}")

@@ -332,6 +332,8 @@ fn serve_sandbox_check(path: &Path, mut stdout: std::fs::File) -> io::Result<()>
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_fixtures::known_command;
+
     use super::*;
 
     const FILE: &[u8] = include_bytes!("codecs/testdata/turned.heic");
@@ -368,7 +370,7 @@ mod tests {
 
     #[test]
     fn cancelled_job_kills_its_child() {
-        let mut command = Command::new("sleep");
+        let mut command = known_command("sleep");
         command.arg("3600");
         let flag = cancel::CancelFlag::default();
         flag.cancel();
@@ -379,7 +381,7 @@ mod tests {
     #[test]
     fn failing_children_become_errors() {
         let fail = |script: &str, cpu_s| {
-            let mut command = Command::new("sh");
+            let mut command = known_command("sh");
             command.args(["-c", script]);
             run(command, &task(None, cpu_s), FILE).unwrap_err().to_string()
         };

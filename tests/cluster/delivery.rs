@@ -43,7 +43,7 @@ impl Office {
         shell.args(["-ec", &format!("exec 2>&1; IFS=; {script}")]).current_dir(self.dir.path());
         let server = format!("127.0.0.1:{}", self.cluster.nodes[0].http_port);
         shell.env("S", BINARY).env("STEGCLUSTER_SERVERS", server);
-        shell.stdin(Stdio::null()).stdout(Stdio::piped());
+        shell.stdout(Stdio::piped());
         shell
     }
 

@@ -61,18 +61,21 @@ fn assert_cluster_forms(machines: &Machines) {
 
 /// Test 3. Returns the machine of the killed leader, whose node stays down.
 fn kill_leader_under_load(machines: &mut Machines, load: Load) -> &'static str {
-    let old = machines.leader();
-    let [follower, _] = peers_of(old);
-    let nodes = machines.wait_healthy(old).nodes;
+    let first = machines.leader();
+    let nodes = machines.wait_healthy(first).nodes;
     let urls = Vec::from_iter(nodes.iter().map(|it| format!("http://{}:{}", it.ip, it.http_port)));
     let (length, result) = match load {
         Load::Whole => ("--reqs-per-client 200", "ok 4000, failed 0 "),
         Load::UntilFailover => ("--duration 15m", ", failed 0 "),
     };
     let flags = format!("--mode embed --num-clients 20 {length} --server-list {}", urls.join(","));
-    machines.start_background(old, &format!("exec stegcluster bench {flags} > bench.txt"));
+    machines.start_background(first, &format!("exec stegcluster bench {flags} > bench.txt"));
     wait_for_load(machines, "n1");
-    machines.check(follower, "stegcluster kill-leader", 0, &["writes resume"]);
+    // On a slow machine, the load may have caused an election.
+    let text = machines.check(peers_of(first)[0], "stegcluster kill-leader", 0, &["writes resume"]);
+    let was_killed = |name: &&str| text.contains(&format!("{name} was lost"));
+    let old = FOUNDERS.into_iter().find(was_killed).expect(&text);
+    let [follower, _] = peers_of(old);
     machines.wait_logged(&[
         &format!("failed to reach leader {old} (attempt 1)"),
         "is unreachable (3+ failed probes), triggering immediate election",
@@ -87,7 +90,7 @@ fn kill_leader_under_load(machines: &mut Machines, load: Load) -> &'static str {
             machines.interrupt_background();
         }
     }
-    let report = machines.check(old, "cat bench.txt", 0, &[result, "leads from"]);
+    let report = machines.check(first, "cat bench.txt", 0, &[result, "leads from"]);
     assert!(["\nn1 ", "\nn2 ", "\nn3 "].iter().all(|row| report.contains(row)), "{report}");
     old
 }

@@ -10,7 +10,7 @@ use stegcluster_api::problem::{Code, Problem};
 
 #[cfg(target_os = "linux")]
 use crate::disks::{SLOW, faulty_cluster, inject};
-use crate::support::{Client, Cluster, PATIENT, TIMEOUT, command, commit_all, poll};
+use crate::support::{Client, Cluster, TIMEOUT, WAN_TIMINGS, command, commit_all, poll};
 
 const WRITERS_PER_NODE: usize = 2;
 /// The clients that write to a leader while it stops.
@@ -103,7 +103,7 @@ fn transfer(client: &Client, body: &str) -> AdminResponse {
 
 #[test]
 fn leadership_moves_by_command_without_a_failed_request() {
-    let cluster = Cluster::formed(3, PATIENT);
+    let cluster = Cluster::formed(3, WAN_TIMINGS);
     let first = cluster.wait_healthy();
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
     let acknowledged = under_write_load(&cluster, &[0, 1, 2], |cluster| {
@@ -125,7 +125,7 @@ fn leadership_moves_by_command_without_a_failed_request() {
 
 #[test]
 fn stopping_leader_fails_no_request_that_any_node_accepted() {
-    let mut cluster = Cluster::formed(3, PATIENT);
+    let mut cluster = Cluster::formed(3, WAN_TIMINGS);
     let old = cluster.wait_healthy();
     let others: Vec<usize> = (0..3).filter(|index| *index != old).collect();
     let on_leader = Workload::default();

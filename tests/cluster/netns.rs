@@ -2,7 +2,6 @@
 //! are skipped without root and iproute2.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::time::Duration;
 
 use stegcluster_api::cluster::Role;
@@ -113,7 +112,7 @@ fn port(index: usize) -> String {
 }
 
 fn ip(args: &[&str]) -> Result<(), String> {
-    let output = known_command("ip").args(args).stdin(Stdio::null()).output();
+    let output = known_command("ip").args(args).output();
     let output = output.map_err(|error| format!("ip: {error}"))?;
     if output.status.success() {
         return Ok(());

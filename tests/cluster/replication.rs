@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-#[cfg(target_os = "linux")]
 use stegcluster_fixtures::known_command;
 
+#[cfg(target_os = "linux")]
 use crate::disks::{STUCK, faulty_cluster, inject};
 use crate::support::{Client, Cluster, commit_all, free_port};
 

@@ -33,7 +33,7 @@ fn node_exits_when_its_terminal_closes() {
     let line = format!("'{BINARY}' '{}'", cluster.args(0).join("' '"));
     // `script` gives the node a terminal, which disappears when `script` is killed.
     let mut terminal = known_command("script");
-    terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).stdout(Stdio::null());
+    terminal.args(["-qec", &line, "/dev/null"]).stdout(Stdio::null());
     let mut terminal = terminal.spawn().unwrap();
     let client = cluster.nodes[0].client.clone();
     let serves = poll(TIMEOUT, || client.status());

@@ -2,7 +2,7 @@
 
 use stegcluster_api::cluster::Role;
 
-use crate::support::{Client, Cluster, PATIENT, commit_all};
+use crate::support::{Client, Cluster, WAN_TIMINGS, commit_all};
 
 #[test]
 fn single_node_cluster_persists_records_across_restarts() {
@@ -30,7 +30,7 @@ fn single_node_cluster_persists_records_across_restarts() {
 /// The simulation checks that the transfer takes only one term.
 #[test]
 fn leader_transfers_leadership_on_sigterm() {
-    let mut cluster = Cluster::formed(3, PATIENT);
+    let mut cluster = Cluster::formed(3, WAN_TIMINGS);
     let old = cluster.wait_healthy();
     let clients: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&clients, "before", 15);

@@ -10,7 +10,7 @@ use stegcluster_api::problem::{Code, Problem};
 use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, leaders, poll};
-use crate::watermarks::{expect, expect_output};
+use crate::watermarks::{expect_output, run};
 
 /// An early solo mode, for tests that do not check the timing.
 pub const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
@@ -164,8 +164,11 @@ fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
 #[test]
 fn lone_node_is_the_only_leader_even_if_another_node_led_last() {
     let mut cluster = Cluster::formed(3, SHORT_SOLO);
-    expect(&cluster, 0, &["transfer-leader", "--to=n3"]);
-    assert_eq!(cluster.wait_healthy(), 2);
+    // On a slow machine, an election may undo a transfer.
+    cluster.wait("n3 leads", |cluster| {
+        run(cluster, &["transfer-leader", "--to=n3"]);
+        (cluster.wait_healthy() == 2).then_some(())
+    });
     (0..3).for_each(|index| cluster.kill(index));
     cluster.start(0);
     wait_only_leader(&cluster, 0);

@@ -33,7 +33,7 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Settings with long timeouts, for a test whose leader must stay even on a slow machine.
-pub const PATIENT: &[&str] = &["timings.preset=wan"];
+pub const WAN_TIMINGS: &[&str] = &["timings.preset=wan"];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BODY_BYTES_MAX: u64 = 64 << 20;

@@ -312,11 +312,15 @@ fn only_a_node_that_starts_warns_of_its_machine_and_its_settings() {
     let serve = "ulimit -n 500; echo 'a secret that is long enough' >secret; chmod 644 secret
         exec $S serve --init --open --listen 127.0.0.1:0 --raft-listen 127.0.0.1:0 \
         --cluster-secret-file secret";
-    // The node checks its data directory first, and its tokens last.
-    for flags in ["/dev/null/x", "n1 --tokens bad-tokens", "n2 --tokens bad-tokens --supervise"] {
-        let output = dir.run(&format!("{serve} --data-dir {flags}"));
+    for (flags, reason) in [
+        ("--data-dir /dev/null/x", "/dev/null/x"),
+        ("--data-dir n1 --tokens bad-tokens", "bad-tokens"),
+        ("--data-dir n2 --tokens bad-tokens --supervise", "bad-tokens"),
+    ] {
+        let output = dir.run(&format!("{serve} {flags}"));
         let text = stderr(&output);
         assert_eq!((output.status.code(), text.lines().count()), (Some(2), 1), "{flags}: {text}");
+        assert!(text.contains(reason), "{flags}: {text}");
     }
 
     let mut shell = dir.command("sh");

@@ -163,7 +163,7 @@ fn colours_are_for_terminals_only() {
     for (args, code, text) in
         [(format!("status {NO_SERVER}"), 4, "127.0.0.1:1"), ("--help".to_owned(), 0, "Usage:")]
     {
-        let command = format!("unset NO_COLOR; TERM=xterm-256color $S {args}");
+        let command = format!("TERM=xterm-256color $S {args}");
         let output = dir.run(&command);
         let piped = stdout(&output) + &stderr(&output);
         assert_eq!(output.status.code(), Some(code), "{command}: {piped}");
@@ -172,7 +172,7 @@ fn colours_are_for_terminals_only() {
         for (script, is_coloured) in [
             (command, true),
             (format!("NO_COLOR=1 TERM=xterm-256color $S {args}"), false),
-            (format!("unset NO_COLOR; TERM=dumb $S {args}"), false),
+            (format!("TERM=dumb $S {args}"), false),
         ] {
             let screen = on_terminal(&dir, &script, &[]);
             assert!(screen.contains(text), "{script}: {screen}");

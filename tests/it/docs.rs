@@ -252,7 +252,6 @@ fn every_command_in_the_pages_parses() {
     assert!(checked > 60, "only {checked} commands were found");
 }
 
-/// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
 fn no_curl_asks_a_proxy_for_a_node() {
     let mut checked = 0;
@@ -260,17 +259,20 @@ fn no_curl_asks_a_proxy_for_a_node() {
     let scripts = ["src", "packaging", "tests/packaging"].map(|dir| files(dir, &extensions));
     for path in files(".", &[".md"]).into_iter().chain(scripts.into_iter().flatten()) {
         let text = fs::read_to_string(&path).unwrap();
-        for call in text.split("curl -").skip(1).filter_map(|rest| rest.lines().next()) {
+        let rests = text.split("curl ").skip(1).filter_map(|rest| rest.lines().next());
+        let starts = ["-", "$", "\"$", "http", "localhost", "10.", "127."];
+        for call in rests.filter(|rest| starts.iter().any(|start| rest.starts_with(start))) {
             checked += 1;
             // The line of `members invite --install` must be short, and has an empty `-x` instead.
             let is_direct = call.contains("noproxy '*'") || call.contains("x \"\"");
             let is_download = call.contains("https://sh.rustup.rs");
-            assert!(is_direct || is_download, "{}: curl -{call}", name(&path));
+            assert!(is_direct || is_download, "{}: curl {call}", name(&path));
         }
     }
     assert!(checked > 10, "only {checked} calls were found");
 }
 
+/// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
 fn runnable_blocks_have_valid_tags() {
     let machines = ["n1", "n2", "n3", "all"];

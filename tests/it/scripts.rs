@@ -1,7 +1,9 @@
 //! Tests the scripts behind `make test` on machines that lack something.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 
 use stegcluster_fixtures::known_command;
 
@@ -72,30 +74,33 @@ fn setup_outlasts_a_dead_source_and_gives_up_with_the_whole_command() {
 }
 
 #[test]
-fn rocksdb_compiles_with_and_without_its_cache() {
+fn rocksdb_compiles_without_its_cache_and_only_once_with_it() {
     let dir = Workspace::new();
     dir.write("rocksdb_lib_sources.txt", "db.cc\n");
-    dir.write("rocksdb/db.cc", "int answer() { return 42; }\n");
+    // The last argument of a compilation is the object.
+    let compiler = "[ $1 = --version ] || { for last; do :; done; cat >$last; echo >>calls; }";
+    dir.write("compiler", compiler);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/scripts/c++.sh");
-    let compile = |home: &str| {
-        let line = format!("rm -f db.o; {home} PROFILE=debug '{script}' -o db.o -c rocksdb/db.cc");
-        dir.ok(&format!("{line}; grep -q answer db.o"));
-    };
-    // The second run finds the object in the cache.
-    ["HOME=/dev/null", "", "HOME=.", "HOME=."].into_iter().for_each(compile);
-    assert_eq!(dir.ok("ls .cache/stegcluster/rocksdb").lines().count(), 1);
+    let compile = format!("CXX='sh compiler' PROFILE=debug '{script}' -o db.o -c rocksdb/db.cc");
+    for (home, calls) in [("HOME=/dev/null", 1), ("", 2), ("HOME=.", 3), ("HOME=.", 3)] {
+        let object = dir.ok(&format!("rm -f db.o; {home} {compile}; cat db.o"));
+        assert_eq!(object, "#include \"rocksdb/db.cc\"\n");
+        assert_eq!(dir.ok("cat calls").lines().count(), calls, "{home}");
+    }
 }
 
 #[test]
 fn scripts_and_tests_pass_on_the_same_few_variables() {
-    let caller = "http_proxy=x TMPDIR='/a b' LD_LIBRARY_PATH=/lib HOME=/home TZ=UTC";
-    let (_, text) = run(&format!("{caller} packaging/scripts/with-known-environment.sh A=1 env"));
-    let variables: Vec<_> = text.lines().filter(|line| !line.contains("PATH=")).collect();
-    assert_eq!(variables, ["TMPDIR=/a b", "A=1"]);
-    assert!(text.contains("LD_LIBRARY_PATH=/lib\n") && text.contains("\nPATH="), "{text}");
-
+    let variables = |command: &mut Command| -> BTreeSet<String> {
+        stdout(&command.output().unwrap()).lines().map(str::to_owned).collect()
+    };
+    let known = variables(&mut known_command("env"));
     // Cargo gives each test this variable.
     assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
-    let text = stdout(&known_command("env").output().unwrap());
-    assert!(text.contains("PATH=") && !text.contains("CARGO_MANIFEST_DIR"), "{text}");
+    assert!(!known.iter().any(|line| line.starts_with("CARGO_MANIFEST_DIR=")), "{known:?}");
+    assert!(known.iter().any(|line| line.starts_with("PATH=")), "{known:?}");
+
+    let script = "/packaging/scripts/with-known-environment.sh";
+    let mut with_script = Command::new(format!("{}{script}", env!("CARGO_MANIFEST_DIR")));
+    assert_eq!(variables(with_script.arg("env")), known);
 }

@@ -119,7 +119,7 @@ def operations(options, cluster, binary):
     node = cluster.nodes[0]
     started_s = time.monotonic()
     request = urllib.request.Request(f"{node.url}/admin/backup", headers=node.admin_headers())
-    with urllib.request.urlopen(request, timeout=600) as response:
+    with nodes.DIRECT.open(request, timeout=600) as response:
         response.read(1)
         first_s = time.monotonic() - started_s
         while response.read(1 << 20):

@@ -19,7 +19,7 @@ const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-laptops-"));
 const processes = new Map();
 
 const ip = (line) => execFileSync("ip", line.split(" "));
-const environment = (id) => ({ PATH: process.env.PATH, HOME: path.join(dir, id) });
+const environment = (id) => ({ ...process.env, HOME: path.join(dir, id) });
 /** Runs a command on laptop 2. */
 const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, args, { env: environment("n2"), stdio: "pipe" });
 const isRunning = (child) => child?.exitCode === null && child.signalCode === null;

@@ -97,8 +97,14 @@ fn killed_leader_is_replaced_within_a_few_round_trips() {
 
 #[test]
 fn each_loss_or_transfer_of_leadership_takes_one_term() {
+    #[derive(Debug)]
+    enum Change {
+        Transfer,
+        Stop,
+        Kill,
+    }
     with_cluster(3, |cluster, _| async move {
-        for change in ["transfer", "stop", "kill"] {
+        for change in [Change::Transfer, Change::Stop, Change::Kill] {
             let (_, Term(before)) = agreed(&cluster).unwrap();
             let leader = cluster.leader().unwrap();
             let host = &cluster.hosts[leader];
@@ -106,19 +112,19 @@ fn each_loss_or_transfer_of_leadership_takes_one_term() {
             let follower = Arc::clone(&cluster.hosts[(leader + 1) % 3]);
             crate::run::spawn(embed_until(Arc::clone(&cluster), follower, writes));
             match change {
-                "transfer" => {
+                Change::Transfer => {
                     let replica = host.running().unwrap().replica.clone();
                     let transfer = async move { replica.transfer_leadership("test").await };
                     process::spawn_on(host.ip, transfer).await.unwrap();
                 }
-                "stop" => host.stop(),
-                _ => host.kill(),
+                Change::Stop => host.stop(),
+                Change::Kill => host.kill(),
             }
             sim::advance(Duration::from_secs(3)).await;
             cluster.restart_exited();
             let after = liveness::await_healthy(&cluster).await.map(|(_, term)| term);
             ensure(&cluster, after == Some(Term(before + 1)), || {
-                format!("after the {change} in term {before}, the term is {after:?}")
+                format!("after {change:?} in term {before}, the term is {after:?}")
             });
         }
     });
@@ -131,7 +137,8 @@ fn followers_learn_of_a_commit_before_the_next_heartbeat() {
         let records = |host: &Arc<Host>| clients::ledger_of(host).map(|(count, _)| count);
         for _ in 0..5 {
             // Commit a single record, so that no later append can carry the commit index.
-            clients::put_new(&cluster, &cluster.hosts[leader]).await;
+            let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[leader]).await;
+            ensure(&cluster, is_acknowledged, || "a write has failed".to_owned());
             sim::advance(heartbeat / 4).await;
             let counts: Vec<_> = cluster.hosts.iter().map(records).collect();
             ensure(&cluster, counts.iter().all(|count| *count == counts[leader]), || {

@@ -26,7 +26,7 @@ pub enum Source {
 }
 
 /// A value that does not fit the other settings or this machine. `Layer::locate` adds its source.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Mismatch {
     /// The settings that are involved, the likeliest cause first.
     pub keys: Vec<&'static str>,

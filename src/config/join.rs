@@ -1,69 +1,49 @@
-//! How a node gets into its cluster, and where it is. Begin with `NodeSettings::network`.
+//! Where a node and the others are. Begin with `NodeSettings::network`.
 //!
-//! A node list, `--init` and an invitation are ways to become a member. A member keeps
-//! [`SavedMember`] in its data directory, so that it can start again without any flag. A list or
-//! `--join` then only adds addresses.
+//! A member keeps [`SavedMember`] in its data directory, so that it can start again without any
+//! flag. A list or `--join` then only adds addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{
-    OUTDATED, invite_advice, is_loopback_host, outdated_advice, wrong_id,
-};
-use stegcluster_platform::executable::shell_word;
+use stegcluster_api::machine::{is_loopback_host, wrong_id};
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::{self, are_own, is_neighbour, source_for};
 
-use crate::datadir::{DataDir, SECRET_FILE};
-use crate::dir_choice::{DataDirChoice, has_member};
-use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::error::{Mismatch, Result, Source};
 use crate::layer::Layer;
 use crate::nodes::{
     Contact, Endpoint, NodeList, PORT_DEFAULT, PeerConfig, Topology, is_default_raft_addr,
 };
-use crate::saved::{SavedMember, is_sole_founder};
-use crate::serve_config::Entry;
+use crate::saved::SavedMember;
+use crate::serve_config::Start;
 use crate::settings::NodeSettings;
 
 /// The fields of a `ServeConfig` that say where its node and the others are.
 pub(super) struct NetworkSettings {
-    pub entry: Entry,
     pub hints: Vec<Contact>,
     pub topology: Topology,
 }
 
 impl NodeSettings {
-    /// Returns the addresses of the chosen node, and how it finds its cluster.
+    /// Returns the addresses of the node `id`, and where it looks for its cluster.
     ///
     /// # Errors
-    /// The settings contradict each other or the data directory, or the others could not reach this
-    /// node.
+    /// The settings contradict each other, or the others could not reach this node.
     pub(super) fn network(
         &self,
         layer: &Layer,
-        node: &DataDirChoice,
+        id: &NodeName,
+        start: &Start,
         saved: Option<&SavedMember>,
     ) -> Result<NetworkSettings> {
-        let id = &node.id;
         let list = self.nodes.clone().unwrap_or_default();
         let mut peers = list.peers();
         let own = peers.extract_if(.., |peer| peer.name == *id).next();
-        let is_alone_on_loopback = peers.is_empty()
-            && self.join.is_none()
-            && own.as_ref().is_some_and(|own| is_loopback_host(&split_addr(&own.raft_addr).0));
-        let saved = if is_alone_on_loopback { None } else { saved };
+        let saved = if *start == Start::Isolated { None } else { saved };
         let mut hints = self.join.clone().unwrap_or_default();
-        let entry = match self.entry(layer, &node.dir, saved, !peers.is_empty())? {
-            Entry::Join if is_alone_on_loopback => Entry::Isolated,
-            _ if DataDir::is_outdated(&node.dir) => {
-                let advice = outdated_advice(id.as_str(), &shell_word(&node.dir.to_string_lossy()));
-                return Err(ConfigError::Refused(format!("the data of {id} {OUTDATED}. {advice}")));
-            }
-            entry => entry,
-        };
         hints.extend(saved.iter().flat_map(|saved| saved.members.clone()));
 
         let locate = |mismatch| layer.locate(mismatch);
@@ -76,7 +56,7 @@ impl NodeSettings {
             let contacts = hints.iter().cloned().chain(peers.iter().map_into()).collect_vec();
             let own = self.own_topology(layer, id, &contacts, saved).map_err(locate)?;
             let topology = Topology { peers, ..own };
-            if entry == Entry::Form {
+            if *start == Start::Form {
                 self.check_unlisted(id, &topology).map_err(locate)?;
             }
             topology
@@ -93,52 +73,7 @@ impl NodeSettings {
             Ok(addr) => !is_own(addr),
             Err(_) => hint.raft_addr != topology.raft_advertise,
         });
-        Ok(NetworkSettings { entry, hints, topology })
-    }
-
-    fn entry(
-        &self,
-        layer: &Layer,
-        dir: &Path,
-        saved: Option<&SavedMember>,
-        has_peers: bool,
-    ) -> Result<Entry> {
-        let has_join = self.join.is_some();
-        let has_contacts = has_join || has_peers;
-        let error =
-            |cause: &str| layer.locate(Mismatch::new(&["invitation", "join", "init"], cause));
-        let require = |condition, cause| if condition { Ok(()) } else { Err(error(cause)) };
-        require(self.invitation.is_none() || has_contacts, "needs --join and a member's address")?;
-        let begins = self.init && !has_member(dir);
-        require(!begins || !has_join, "a node cannot have both --init and --join")?;
-        require(
-            !begins || self.nodes.is_none(),
-            "a node with a node list (--peers) needs no such flag; leave out one of the two",
-        )?;
-        if !has_join && self.nodes.is_none() {
-            check_start_without_hints(dir, saved).map_err(ConfigError::DataDir)?;
-        }
-
-        if let Some(invitation) = &self.invitation {
-            Ok(Entry::Invited(invitation.clone()))
-        } else if has_member(dir) {
-            Ok(Entry::Join)
-        } else if has_join {
-            let cause = format!(
-                "{} is not the data directory of a member; check --id and --data-dir. For a new node, {}",
-                shell_word(&dir.to_string_lossy()),
-                invite_advice(self.id.as_ref().map_or("NAME", NodeName::as_str))
-            );
-            let has_secret = layer.has("secret_file") || dir.join(SECRET_FILE).exists();
-            if has_secret { Ok(Entry::Join) } else { Err(error(&cause)) }
-        } else if has_peers {
-            Ok(Entry::Form)
-        } else if self.init || self.nodes.is_some() {
-            Ok(Entry::Init)
-        } else {
-            // `ResolvedConfig::check_start` refuses this, but `--print-config` does not.
-            Ok(Entry::Join)
-        }
+        Ok(NetworkSettings { hints, topology })
     }
 
     /// Checks that the list of a new node leaves it out on purpose, and that its port is no guess.
@@ -251,40 +186,6 @@ impl ListenSetting {
     }
 }
 
-/// Fails if the member in `dir` has not saved its peers, as with a node list in version 0.4.0. Also
-/// fails if `dir` is a copy whose original still exists, because its peers would take it for a
-/// rollback.
-fn check_start_without_hints(dir: &Path, saved: Option<&SavedMember>) -> Result<(), String> {
-    let Some(saved) = saved else {
-        return match (DataDir::peek_member(dir), is_sole_founder(dir)) {
-            (Some(member), Some(false)) => Err(format!(
-                "{} has not saved the addresses of its peers. Start it once with the --peers, --config \
-                 or --join that it had. To run it alone, add --peers {}=127.0.0.1",
-                dir.display(),
-                member.node
-            )),
-            _ => Ok(()),
-        };
-    };
-    // `recover` gives a copy another cluster.
-    let member = |dir| DataDir::peek(dir).ok()?.map(|it| (it.instance, it.cluster_uuid));
-    let is_elsewhere = dir.canonicalize().ok() != saved.dir.canonicalize().ok();
-    if is_elsewhere
-        && !saved.members.is_empty()
-        && member(dir).is_some()
-        && member(&saved.dir) == member(dir)
-    {
-        return Err(format!(
-            "{} is a copy of {}. To run it as the member, add --join and the address of any member. \
-             To run it alone, add --peers {}=127.0.0.1",
-            dir.display(),
-            saved.dir.display(),
-            saved.id
-        ));
-    }
-    Ok(())
-}
-
 /// Returns the value of `--join` that has `contacts`, without default ports.
 pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
     let format = |Contact { http_addr, raft_addr, .. }: Contact| {
@@ -335,13 +236,15 @@ fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String>
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests {
+    use std::path::Path;
+
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
     use uuid::Uuid;
 
     use super::*;
     use crate::ServeConfig;
-    use crate::datadir::{SETTINGS_COPY_FILE, SETTINGS_FILE};
+    use crate::datadir::{DataDir, SETTINGS_COPY_FILE, SETTINGS_FILE};
     use crate::nodes::parse_contacts;
     use crate::resolve::{Layers, resolve};
     use crate::saved::SavedSettings;
@@ -410,8 +313,8 @@ mod tests {
         ] {
             let config = config(root.path(), settings).unwrap();
             assert_eq!(
-                (config.entry, config.raft_advertise.as_str()),
-                (Entry::Form, raft_advertise)
+                (config.start, config.raft_advertise.as_str()),
+                (Start::Form, raft_advertise)
             );
         }
         for (settings, expected) in [

@@ -2,16 +2,16 @@
 //! variables, `cluster.yaml`, saved restrictions, defaults.
 //!
 //! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them.
-//! `layer` and `file` read the sources. `dir_choice` chooses the node's directory, and [`join`] its
-//! addresses. [`saved`] is what a node keeps for its next start, and [`datadir`] has its other
-//! files. Through [`local_node`], commands find the nodes of this machine.
+//! `layer` and `file` read the sources. [`stored::inspect`] reads a data directory, `start` decides
+//! what a start does, and [`join`] chooses the addresses. [`saved`] is what a node keeps for its next
+//! start, and [`datadir`] has its other files. Through [`local_node`], commands find the nodes of
+//! this machine.
 
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
 pub mod datadir;
 mod defaults;
-mod dir_choice;
 mod error;
 mod file;
 mod heading;
@@ -20,19 +20,24 @@ mod layer;
 pub mod local_node;
 pub mod nodes;
 mod phase1;
+mod refusal;
 pub mod resolve;
 pub mod saved;
 mod serve_config;
 pub mod settings;
+mod start;
+pub mod stored;
+mod survey;
 mod timings;
 mod tls;
 pub mod user_dirs;
 mod values;
 
-pub use self::dir_choice::{SUDO_ADVICE, member_dirs, start_advice};
 pub use self::error::{ConfigError, Source};
 pub use self::layer::Layer;
 pub use self::nodes::{Contact, PeerConfig};
-pub use self::serve_config::{Entry, ServeConfig};
+pub use self::refusal::{SUDO_ADVICE, WayBack};
+pub use self::serve_config::{ServeConfig, Start};
 pub use self::settings::{Settings, SnapshotConfig};
+pub use self::survey::UserNodes;
 pub use self::timings::{TimingPreset, Timings};

@@ -29,7 +29,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::nodes::Contact;
-use crate::serve_config::{Entry, ServeConfig};
+use crate::serve_config::{ServeConfig, Start};
 pub use crate::user_dirs::LocalNode;
 use crate::user_dirs::{RememberedMembership, UserDirs};
 
@@ -212,7 +212,7 @@ pub fn announce_certificate(certificate: Vec<u8>) {
 /// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks
 /// on the disk.
 pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
-    if config.entry == Entry::Isolated {
+    if config.start == Start::Isolated {
         return;
     }
     ANNOUNCED.lock().advertise.clone_from(&own.http_addr);

@@ -10,18 +10,19 @@ use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
-use crate::datadir::DataDirError;
 use crate::defaults;
-use crate::dir_choice::{has_member, no_member};
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::file::scalar;
 use crate::join::NetworkSettings;
 use crate::layer::Layer;
 pub use crate::layer::RESTART_VARIABLE;
 use crate::nodes::{NodeList, can_bind, client_addresses};
-use crate::saved::{SavedSettings, flag};
-use crate::serve_config::{Entry, ServeConfig};
+use crate::refusal::Refusal;
+use crate::saved::flag;
+use crate::serve_config::ServeConfig;
 use crate::settings::{self, NodeSettings, Settings};
+use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
+use crate::survey::{Survey, members_at, with_id};
 use crate::user_dirs::UserDirs;
 
 /// The cluster's name, unless the setting `cluster` gives one.
@@ -53,23 +54,20 @@ pub struct ResolvedConfig {
     pub values: Layer,
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
+    /// See [`Self::check_start`].
+    refusal: Option<Refusal>,
 }
 
 impl ResolvedConfig {
     /// Checks what only a start needs: a data directory with a member, or a way to become one.
-    /// Blocks on the disk.
     ///
     /// # Errors
     /// [`ConfigError::NoHome`] or [`ConfigError::Refused`].
-    pub fn check_start(&self, user: &UserDirs) -> Result<()> {
-        let ServeConfig { entry, data_dir, .. } = &self.config;
-        if user.nodes.is_none() && !self.values.has("data_dir") {
-            return Err(ConfigError::NoHome);
+    pub fn check_start(&self) -> Result<()> {
+        match self.refusal.clone() {
+            Some(refusal) => Err(refusal.into_error(&self.values)),
+            None => Ok(()),
         }
-        if *entry == Entry::Join && !self.values.has("join") && !has_member(data_dir) {
-            return Err(no_member(data_dir, user));
-        }
-        Ok(())
     }
 
     /// Returns the restrictions that only the last start gave, each as a flag.
@@ -136,7 +134,10 @@ pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<
     let layer = layers.environment.over(&layers.file);
     let given: NodeSettings = layer.parse()?;
     match &given.data_dir {
-        Some(dir) => Ok(Some(given.given_dir(dir).map_err(|it| layer.locate(it))?.dir)),
+        Some(setting) => {
+            let id = name_in_given_dir(&given, &members_at(setting));
+            Ok(Some(with_id(setting, &id.map_err(|mismatch| layer.locate(mismatch))?)))
+        }
         None if layers.user_dirs.nodes.is_none() => Err(ConfigError::NoHome),
         None => Ok(None),
     }
@@ -174,35 +175,39 @@ pub fn read_layers(
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let mut layer = layers.flags.over(&layers.environment).over(&layers.file);
     let given: NodeSettings = layer.parse()?;
-    let node = given.choose_dir(&layer, &layers.user_dirs)?;
-    check_id(&node.id, given.nodes.as_ref(), &layer)?;
+    let flags = StartFlags {
+        node: &given,
+        has_secret_file: layer.has("secret_file"),
+        allows_less_protection: layer.parse_or("allow_less_protection", false)?,
+    };
+    let survey = Survey::take(&given, &layers.user_dirs);
+    let Decision { id, stored, start, refusal } =
+        decide(&flags, &survey).map_err(|refusal| refusal.into_error(&layer))?;
+    check_id(&id, given.nodes.as_ref(), &layer)?;
 
     // The data directory and the node's name complete the settings.
-    let saved = saved_settings(&node.dir, layer.parse_or("allow_less_protection", false)?)?;
-    // A node that begins or is invited inherits nothing from a cluster that never formed.
-    let begins_anew = given.init || given.invitation.is_some();
-    if !begins_anew || has_member(&node.dir) {
+    if let Some(saved) = stored.binding_settings(&start) {
         saved.restrict(&mut layer);
     }
-    layer.substitute_id(node.id.as_str());
+    layer.substitute_id(id.as_str());
     defaults::add(&mut layer)?;
     let given: NodeSettings = layer.parse()?;
     let settings: Settings = layer.parse()?;
 
-    let member = saved.member.as_ref();
-    let NetworkSettings { entry, hints, topology } = given.network(&layer, &node, member)?;
+    let member = stored.settings.member();
+    let NetworkSettings { hints, topology } = given.network(&layer, &id, &start, member)?;
     let last_name = member.map_or(CLUSTER_DEFAULT, |member| &member.cluster);
     let mut config = ServeConfig {
         cluster_name: given.cluster.unwrap_or_else(|| last_name.to_owned()),
-        id: node.id,
+        id,
         listen: topology.listen,
         raft_listen: topology.raft_listen,
         advertise: topology.advertise,
         raft_advertise: topology.raft_advertise,
         peers: topology.peers,
         hints,
-        entry,
-        data_dir: node.dir,
+        start,
+        data_dir: stored.dir.clone(),
         is_temporary: false,
         restricting_settings: BTreeMap::new(),
         tls: settings.tls.files().map_err(|mismatch| layer.locate(mismatch))?,
@@ -223,33 +228,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     layer.replace("data_dir", config.data_dir.display());
     layer.replace("invitation", "");
     let warnings = [layer.warnings.clone(), topology.warnings].concat();
-    Ok(ResolvedConfig { config, values: layer, warnings })
-}
-
-/// Reads what the node in `dir` has saved. Fails if `dir` is a broken link, or if the restrictions
-/// are unknown and the user does not accept that.
-fn saved_settings(dir: &Path, may_loosen: bool) -> Result<SavedSettings> {
-    if let (Ok(target), false) = (dir.read_link(), dir.exists()) {
-        let cause = format!(
-            "this node's data was in {}, which is gone. Bring it back, or correct the link {}. To go \
-             on without that ledger, see `stegcluster start-over --help`",
-            target.display(),
-            dir.display()
-        );
-        return Err(ConfigError::DataDir(cause));
-    }
-    match SavedSettings::load(dir) {
-        Err(error @ DataDirError::Corrupt { .. }) if !may_loosen => {
-            let cause = format!(
-                "{error}, so this node's restrictions are unknown. Start once with \
-                 --allow-less-protection, and with every flag that the node had. Without a node \
-                 list, also give --join and the address of a member"
-            );
-            Err(ConfigError::DataDir(cause))
-        }
-        // The node explains why it cannot read its directory, and does not start.
-        loaded => Ok(loaded.unwrap_or_default()),
-    }
+    Ok(ResolvedConfig { config, values: layer, warnings, refusal })
 }
 
 /// Checks that the values of `config` fit each other and this machine.
@@ -351,7 +330,7 @@ codec_threads: 3
         assert_eq!(config.id.as_str(), "n1");
         assert_eq!(config.listen.to_string(), "127.0.0.1:8081");
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
-        assert!(resolved.check_start(&UserDirs::default()).is_err());
+        assert!(resolved.check_start().is_err());
         assert_eq!(config.settings.solo_after, Some(Duration::from_secs(5)));
         assert_eq!(
             (config.timings, config.snapshots),

@@ -12,28 +12,31 @@ use std::{fs, io};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
-use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::ident::NodeName;
 
-use crate::datadir::{
-    BOOTSTRAP_FILE, DataDir, DataDirError, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
-};
+use crate::datadir::{DataDir, DataDirError, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json};
 use crate::error::Source;
 use crate::layer::Layer;
 use crate::nodes::{Contact, Endpoint, Machine};
-use crate::serve_config::{Entry, ServeConfig};
+use crate::serve_config::ServeConfig;
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
 
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSettings {
     /// `None` until the node is a member.
     #[serde(flatten)]
     pub member: Option<SavedMember>,
     /// Only an old version omits this, and the node refuses its directory.
-    #[serde(default)]
-    restrictions: Restrictions,
+    restrictions: Option<Restrictions>,
+}
+
+impl Default for SavedSettings {
+    fn default() -> Self {
+        Self { member: None, restrictions: Some(Restrictions::default()) }
+    }
 }
 
 /// What a member needs to start without any flag.
@@ -116,19 +119,6 @@ impl ClusterExtent {
     }
 }
 
-/// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be
-/// read.
-pub(super) fn is_sole_founder(dir: &Path) -> Option<bool> {
-    const FIRST_FOUNDER: RaftId = RaftId(1);
-    let state: serde_json::Value = match load_json(&dir.join(BOOTSTRAP_FILE)).ok()? {
-        Some(state) => state,
-        // A founder has lost that file. A node that joined later never had it.
-        None if DataDir::peek_member(dir)?.raft_id == Some(FIRST_FOUNDER) => return None,
-        None => return Some(false),
-    };
-    Some(state["chosen"]["founders"].as_array().is_some_and(|founders| founders.len() == 1))
-}
-
 /// Everything that makes a node stricter than its defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restrictions {
@@ -192,7 +182,7 @@ impl SavedSettings {
         config: &ServeConfig,
         member: Option<SavedMember>,
     ) -> Result<(), DataDirError> {
-        let settings = Self { member, restrictions: Restrictions::of(config) };
+        let settings = Self { member, restrictions: Some(Restrictions::of(config)) };
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE];
         if settings != Self::default() {
             return files.iter().try_for_each(|file| datadir.save(file, &settings));
@@ -207,30 +197,24 @@ impl SavedSettings {
         Ok(())
     }
 
+    /// Returns true for the file of a version that did not save its restrictions here.
+    pub(super) fn lacks_restrictions(&self) -> bool {
+        self.restrictions.is_none()
+    }
+
     /// Adds the restricting settings that `layer` leaves unset.
     pub(super) fn restrict(&self, layer: &mut Layer) {
+        let Some(restrictions) = &self.restrictions else { return };
         for key in RESTRICTING_KEYS {
-            if let Some(text) = self.restrictions.settings.get(key) {
+            if let Some(text) = restrictions.settings.get(key) {
                 layer.fall_back(key, text, Source::Saved);
             }
         }
     }
 
-    /// Checks that `config` has every restriction that its data directory has saved. Blocks on the
-    /// disk.
-    ///
-    /// # Errors
-    /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the
-    /// directory.
-    pub fn check_restrictions(config: &ServeConfig) -> Result<(), DataDirError> {
-        // A node that begins or is invited inherits nothing from a cluster that never formed.
-        let is_unformed =
-            matches!(DataDir::peek(&config.data_dir), Ok(Some(it)) if it.cluster_uuid.is_none());
-        if is_unformed && matches!(config.entry, Entry::Init | Entry::Invited(_)) {
-            return Ok(());
-        }
-        let saved = Self::load(&config.data_dir).unwrap_or_default();
-        let Restrictions { settings, protections } = saved.restrictions;
+    /// Fails with [`DataDirError::LessProtection`] unless `config` has every saved restriction.
+    pub(super) fn check(&self, config: &ServeConfig) -> Result<(), DataDirError> {
+        let Restrictions { settings, protections } = self.restrictions.clone().unwrap_or_default();
         let is_loosened = |(key, earlier): &(String, String)| {
             config.restricting_settings.get(key).is_none_or(|now| is_wider(key, now, earlier))
         };
@@ -289,6 +273,7 @@ mod tests {
     use super::*;
     use crate::datadir::QuarantinedDir;
     use crate::resolve::{Layers, resolve};
+    use crate::stored::inspect;
 
     const LIST: &str = "nodes=n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 
@@ -299,9 +284,7 @@ mod tests {
         settings.split_whitespace().for_each(|it| flags.assignment(it).unwrap());
         let resolved = resolve(&Layers { flags, ..Layers::default() });
         let config = resolved.map_err(|error| error.to_string())?.config;
-        if !config.settings.allow_less_protection {
-            SavedSettings::check_restrictions(&config).map_err(|error| error.to_string())?;
-        }
+        inspect(datadir.path()).check_restrictions(&config).map_err(|error| error.to_string())?;
         SavedSettings::save(datadir, &config, None).unwrap();
         Ok(config)
     }

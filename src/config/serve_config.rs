@@ -14,9 +14,11 @@ use crate::nodes::{Contact, PeerConfig};
 use crate::settings::{Settings, SnapshotConfig};
 use crate::timings::Timings;
 
-/// How a node gets into a cluster. A node that is a member already skips that step.
+/// What a start does. `start::decide` chooses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Entry {
+pub enum Start {
+    /// The node is a member already. A node list or `--join` only adds addresses.
+    Resume,
     /// It is a member that runs without its cluster, so that the user can look into its data. It
     /// opens no Raft port, and the machine does not remember this start.
     Isolated,
@@ -24,10 +26,10 @@ pub enum Entry {
     Init,
     /// It forms a cluster with all nodes of its list, or joins theirs with the secret.
     Form,
-    /// It joins the cluster that issued this invitation.
+    /// It joins the cluster that issued this invitation, unless it has done that already.
     Invited(Invitation),
-    /// It forms no cluster: it is a member, or joins with the secret.
-    Join,
+    /// It joins the cluster at the addresses in `--join`, whose secret it has.
+    JoinWithSecret,
 }
 
 /// The validated configuration of a node.
@@ -49,8 +51,8 @@ pub struct ServeConfig {
     pub peers: Vec<PeerConfig>,
     /// The addresses in `--join`, and the other members as this node last knew them.
     pub hints: Vec<Contact>,
-    /// How the node gets into its cluster.
-    pub entry: Entry,
+    /// What this start does.
+    pub start: Start,
     /// Where the node keeps its identity, its Raft log and its ledger.
     pub data_dir: PathBuf,
     /// The process that started this node deletes its data directory when it stops.
@@ -83,7 +85,7 @@ impl ServeConfig {
 
     /// Returns true if this node talks to other nodes.
     pub fn has_raft_port(&self) -> bool {
-        self.entry != Entry::Isolated
+        self.start != Start::Isolated
     }
 
     /// Returns the addresses at which this node expects other nodes before its ledger names any.

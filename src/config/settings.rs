@@ -11,16 +11,20 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use clap::{Arg, ArgAction, Args, Command};
+use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
+use stegcluster_api::machine::is_loopback_host;
 use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::observe::log::LogFormat;
 
 use crate::heading::{CLUSTER, PROCESS, SECURITY};
-use crate::nodes::{Contacts, NodeList, parse_contacts};
+use crate::nodes::{Contacts, NodeList, PeerConfig, parse_contacts};
 use crate::timings::TimingPreset;
 use crate::tls::TlsSettings;
 use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
+
+const ID_DEFAULT: &str = "n1";
 
 /// The settings that say which node this is, and where it and the others are. The data directory
 /// supplies what they leave open.
@@ -67,6 +71,31 @@ pub(super) struct NodeSettings {
     /// node's name.
     #[arg(long, env = "STEGCLUSTER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+}
+
+impl NodeSettings {
+    /// Returns the node's name. It defaults to that of the `member` in its data directory.
+    pub fn name_or(&self, member: Option<&NodeName>) -> NodeName {
+        let default = || ID_DEFAULT.parse().expect("the default name is valid");
+        self.id.as_ref().or(member).cloned().unwrap_or_else(default)
+    }
+
+    /// Returns the nodes of the node list.
+    pub fn listed(&self) -> Vec<PeerConfig> {
+        self.nodes.as_ref().map(NodeList::peers).unwrap_or_default()
+    }
+
+    /// Returns how many nodes the list has beside `id`.
+    pub fn listed_others(&self, id: &NodeName) -> usize {
+        self.listed().iter().filter(|node| node.name != *id).count()
+    }
+
+    pub fn lists_only_itself_on_loopback(&self, id: &NodeName) -> bool {
+        match &self.listed()[..] {
+            [only] => only.name == *id && is_loopback_host(&split_addr(&only.raft_addr).0),
+            _ => false,
+        }
+    }
 }
 
 /// The settings that a node uses as they are. `defaults.rs` has the defaults that depend on the

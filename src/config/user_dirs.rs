@@ -15,12 +15,14 @@ use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::is_loopback_host;
 
-use crate::datadir::{DataDir, START_OVER_INFIX, USER_NODES_PARENT};
+use crate::datadir::{START_OVER_INFIX, USER_NODES_PARENT};
 
 /// The name of the data directory of a machine's first node.
 pub const FIRST_NODE_DIR: &str = "node";
 /// The data directory of any further node has this prefix before the node's name.
 pub const FURTHER_NODE_PREFIX: &str = "node-";
+/// The parent of the default data directories, as the settings show it without a home directory.
+const UNKNOWN_PARENT: &str = "~/.local/share/stegcluster";
 /// At most this many files of the state directory are read.
 const REMEMBERED_MAX: usize = 256;
 /// In the state directory, this has a symbolic link to each directory that `start-over` has set
@@ -55,10 +57,18 @@ impl UserDirs {
         }
     }
 
-    /// Returns the default data directories. The first one need not exist. Blocks on the disk.
-    pub fn data_dirs(&self) -> Vec<PathBuf> {
-        let Some(parent) = &self.nodes else { return Vec::new() };
-        [vec![parent.join(FIRST_NODE_DIR)], data_dirs_in(parent, FURTHER_NODE_PREFIX)].concat()
+    /// Returns the default data directory of a machine's first node.
+    pub(super) fn first_node_dir(&self) -> PathBuf {
+        self.nodes_parent().join(FIRST_NODE_DIR)
+    }
+
+    /// Returns the default data directory of `id`, if the machine has another node too.
+    pub(super) fn further_node_dir(&self, id: &NodeName) -> PathBuf {
+        self.nodes_parent().join(format!("{FURTHER_NODE_PREFIX}{id}"))
+    }
+
+    fn nodes_parent(&self) -> &Path {
+        self.nodes.as_deref().unwrap_or(Path::new(UNKNOWN_PARENT))
     }
 
     /// Remembers that `start-over` has set `dir` aside. Blocks on the disk.
@@ -103,22 +113,8 @@ impl UserDirs {
     }
 }
 
-/// Returns the subdirectories of `parent` whose name is `prefix` and the name of their node. That
-/// leaves out copies. Blocks on the disk.
-pub fn data_dirs_in(parent: &Path, prefix: &str) -> Vec<PathBuf> {
-    let is_named_after_node = |dir: &PathBuf| {
-        let name = dir.file_name().and_then(|it| it.to_str()?.strip_prefix(prefix));
-        match (name, DataDir::peek(dir)) {
-            (None, _) => false,
-            (Some(name), Ok(Some(identity))) => identity.node.as_str() == name,
-            // The names of the copies that `recover` and `start-over` make have a dot.
-            (Some(name), _) => dir.is_dir() && !name.contains('.'),
-        }
-    };
-    entries(parent).filter(is_named_after_node).collect()
-}
-
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+/// Returns the paths in `dir`, sorted. An unreadable directory has none.
+pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).sorted()
 }
 

@@ -13,8 +13,8 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::local_node::{self, LocalNode};
-use stegcluster_config::start_advice;
 use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{UserNodes, WayBack};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::{dns, own_address};
@@ -53,7 +53,8 @@ fn not_found() -> String {
 /// Returns what to do if the user's node does not respond, without the last full stop.
 fn own_node_advice() -> String {
     let running = local_node::running().iter().find_map(running_node_advice);
-    running.or_else(|| start_advice(&UserDirs::of_this_process())).unwrap_or_else(|| {
+    let way_back = || WayBack::find(&UserNodes::find(UserDirs::of_this_process()));
+    running.or_else(|| Some(way_back()?.to_string())).unwrap_or_else(|| {
         "To start one, run `stegcluster serve` with --init, or with --id and --peers".to_owned()
     })
 }

@@ -15,8 +15,9 @@ use stegcluster_config::datadir::{
 };
 use stegcluster_config::resolve::{Layers, resolve};
 use stegcluster_config::saved::{SavedMember, SavedSettings};
+use stegcluster_config::stored::inspect;
 use stegcluster_config::user_dirs::{LocalNode, RememberedMembership, UserDirs};
-use stegcluster_config::{Entry, Layer, ServeConfig};
+use stegcluster_config::{Layer, ServeConfig, Start};
 use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -134,11 +135,9 @@ impl Home {
         let user_dirs = UserDirs { nodes, state, is_sudo: false };
         let layers = Layers { flags, user_dirs, ..Layers::default() };
         let resolved = resolve(&layers).map_err(|error| error.to_string())?;
-        resolved.check_start(&layers.user_dirs).map_err(|error| error.to_string())?;
+        resolved.check_start().map_err(|error| error.to_string())?;
         let config = resolved.config;
-        if !config.settings.allow_less_protection {
-            SavedSettings::check_restrictions(&config).map_err(|error| error.to_string())?;
-        }
+        inspect(&config.data_dir).check_restrictions(&config).map_err(|error| error.to_string())?;
         Ok(config)
     }
 
@@ -177,15 +176,13 @@ impl Home {
         let text = match self.resolve(settings) {
             Ok(config) => {
                 let dir = &config.data_dir;
-                let has_member =
-                    DataDir::peek_member(dir).is_some() || dir.join(DURABLE_SEQ_FILE).exists();
-                let action = match config.entry {
-                    Entry::Join if has_member => "resumes",
-                    Entry::Isolated => "runs in isolation",
-                    Entry::Init => "BEGINS A LEDGER",
-                    Entry::Form => "waits for its list",
-                    Entry::Invited(_) => "has an invitation",
-                    Entry::Join => "joins with the secret",
+                let action = match config.start {
+                    Start::Resume => "resumes",
+                    Start::Isolated => "runs in isolation",
+                    Start::Init => "BEGINS A LEDGER",
+                    Start::Form => "waits for its list",
+                    Start::Invited(_) => "has an invitation",
+                    Start::JoinWithSecret => "joins with the secret",
                 };
                 format!("{} {action} in {}", config.id, dir.display())
             }

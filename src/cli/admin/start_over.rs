@@ -8,8 +8,9 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_config::datadir::{self, DataDir};
 use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_config::stored::inspect;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{SUDO_ADVICE, member_dirs, resolve};
+use stegcluster_config::{SUDO_ADVICE, UserNodes, resolve};
 
 use crate::files::EscapedPath as _;
 use crate::{exit, serve};
@@ -50,13 +51,13 @@ pub(super) fn only_data_dir() -> anyhow::Result<PathBuf> {
     if let Some(dir) = resolve::configured_data_dir(serve::environment())? {
         return Ok(dir);
     }
-    match &member_dirs()[..] {
-        [only] => Ok(only.clone()),
+    match &UserNodes::find(UserDirs::of_this_process()).members()[..] {
+        [only] => Ok(only.dir.clone()),
         [] => bail!(
             "this user has no node in the default place; name its data directory with --data-dir"
         ),
         several => {
-            let dirs = several.iter().map(|dir| dir.escaped()).join(", ");
+            let dirs = several.iter().map(|member| member.dir.escaped()).join(", ");
             bail!("this machine has several nodes; name one with --data-dir: {dirs}")
         }
     }
@@ -81,7 +82,10 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
         let is_known = dir.symlink_metadata().is_ok() || !remembered.is_empty();
         ensure!(is_known, "{} does not exist; check --data-dir", dir.escaped());
     }
-    let dirs = named.map_or_else(|| user.data_dirs(), |dir| vec![dir]);
+    let dirs = match named {
+        Some(dir) => vec![dir],
+        None => UserNodes::find(user.clone()).defaults.into_iter().map(|it| it.dir).collect(),
+    };
     if user.is_sudo && !dirs.iter().any(|dir| dir.exists()) {
         bail!("this user has no node. {SUDO_ADVICE}");
     }
@@ -105,13 +109,13 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     }
     local_node::forget(|node| remembered.contains(&node.data_dir))
         .context("cannot forget the old cluster")?;
-    for dir in remembered.iter().filter(|dir| DataDir::peek_member(dir).is_some()) {
+    for dir in remembered.iter().filter(|dir| inspect(dir).has_member()) {
         output::print(&format!(
             "The ledger in {} stays as it is. To set it aside too, name it with --data-dir.\n",
             dir.escaped()
         ));
     }
-    if member_dirs().is_empty() {
+    if UserNodes::find(user).members().is_empty() {
         output::print("This machine can now begin a new ledger, or join a cluster.\n");
     } else {
         output::print("This machine still has other nodes.\n");

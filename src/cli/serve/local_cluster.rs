@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
-use stegcluster_config::datadir::IDENTITY_FILE;
 use stegcluster_config::local_node;
+use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_ops::client::StopSignal;
-use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
+use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 
 use crate::exit;
@@ -34,8 +34,9 @@ pub fn run(
     extra_args: Vec<OsString>,
 ) -> Result<exit::Code> {
     if let Some(dir) = &data_dir {
-        let has_node = |number: &usize| dir.join(format!("n{number}")).join(IDENTITY_FILE).exists();
-        let existing = (1..).take_while(has_node).count();
+        let has_node =
+            |number: &usize| inspect(&dir.join(format!("n{number}"))).data != NodeData::Empty;
+        let existing = (1..=NODES_MAX).take_while(has_node).count();
         ensure!(
             existing == 0 || existing == nodes,
             "{} has a cluster of {}; use --local {existing}, or another --data-dir",

@@ -104,7 +104,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
-    resolved.check_start(&layers.user_dirs)?;
+    resolved.check_start()?;
     let config = &resolved.config;
     // A supervisor has the admin token in its memory too. It leaves the warnings to its node.
     process::disable_core_dumps();

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use itertools::Itertools as _;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
-use stegcluster_config::{Entry, PeerConfig};
+use stegcluster_config::{PeerConfig, Start};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
 #[cfg(feature = "simulation")]
@@ -94,12 +94,14 @@ impl Bootstrap {
             let founders = chosen.map_or_else(Arc::default, |config| config.founders.into());
             return Ok(MemberIdentity { cluster, raft_id, founders });
         }
-        let membership = match (chosen, &self.config.entry) {
+        let membership = match (chosen, &self.config.start) {
             // A crash has interrupted the adoption.
             (Some(config), _) => self.adopt(config).await,
-            (None, Entry::Init) => self.found(Vec::new()).await,
-            (None, Entry::Form) => self.run_with_peers().await,
-            (None, Entry::Invited(_) | Entry::Join | Entry::Isolated) => self.join_contacts().await,
+            (None, Start::Init) => self.found(Vec::new()).await,
+            (None, Start::Form) => self.run_with_peers().await,
+            (None, Start::Invited(_) | Start::JoinWithSecret | Start::Resume | Start::Isolated) => {
+                self.join_contacts().await
+            }
         };
         self.warnings.clear(BOOTSTRAP_WARNING);
         self.warnings.clear(REFUSED);

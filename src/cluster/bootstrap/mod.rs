@@ -208,3 +208,24 @@ pub struct MemberIdentity {
     /// The first voters of the cluster; empty for a node that joined later.
     pub founders: Arc<[Founder]>,
 }
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    use stegcluster_config::stored::{PeerHistory, inspect};
+
+    use super::*;
+
+    /// `inspect` reads the number of founders from this module's file.
+    #[test]
+    fn only_founder_counts_as_a_single_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let name: NodeName = "n1".parse().unwrap();
+        let datadir = DataDir::open(dir.path(), &name).unwrap();
+        let [http_addr, raft_addr] = ["a:1", "a:2"].map(str::to_owned);
+        let member = Member { raft_id: RaftId(1), name, http_addr, raft_addr, voter: true };
+        assert_eq!(inspect(dir.path()).history, PeerHistory::Unknown);
+        force_new_cluster(&datadir, &member).unwrap();
+        assert_eq!(inspect(dir.path()).history, PeerHistory::Single);
+    }
+}

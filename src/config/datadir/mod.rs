@@ -179,12 +179,6 @@ impl DataDir {
         json.map(|json| parse_identity(path, json)).transpose()
     }
 
-    /// Like [`Self::peek`], but returns the identity only if it is readable, and belongs to a
-    /// cluster.
-    pub fn peek_member(path: &Path) -> Option<Identity> {
-        Self::peek(path).ok()?.filter(|identity| identity.cluster_uuid.is_some())
-    }
-
     /// Returns the id of the process that has locked the directory, or `None` if it is not locked.
     pub fn lock_holder(path: &Path) -> Option<String> {
         files::lock_holder(path)
@@ -199,7 +193,7 @@ impl DataDir {
     }
 
     /// Returns true after [`Self::mark_outdated`]. Blocks on the disk.
-    pub fn is_outdated(path: &Path) -> bool {
+    pub(super) fn is_outdated(path: &Path) -> bool {
         path.join(OUTDATED_FILE).exists()
     }
 

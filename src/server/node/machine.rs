@@ -8,7 +8,7 @@ use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::peer_status::PeerMap;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::join::join_value;
-use stegcluster_config::{Entry, ServeConfig};
+use stegcluster_config::{ServeConfig, Start};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::own_address::is_wsl2;
 
@@ -46,7 +46,7 @@ impl MachineWatch {
         let was_wrong = self.is_clock_wrong();
         let config = &replica.config;
         // A member's status also lacks the cluster's id, until Raft has started.
-        let is_forming = config.entry == Entry::Form && status.cluster_uuid.is_none();
+        let is_forming = config.start == Start::Form && status.cluster_uuid.is_none();
         let is_connected = status.quorum && status.nodes.len() > 1;
         self.is_behind_wsl &= !is_connected;
         let wrong_address =

@@ -42,6 +42,7 @@ use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
+use stegcluster_config::stored::{NodeData, Stored, inspect};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
@@ -120,9 +121,10 @@ fn start_and_run(
     cover: Bytes,
     stop: &CancellationToken,
 ) -> Result<ExitReason, NodeError> {
-    old_version::refuse(&config.data_dir)?;
+    let stored = inspect(&config.data_dir);
+    old_version::refuse(&stored)?;
     let restart = RestartRequest::default();
-    if let Some(cause) = check_corruption(&config)?
+    if let Some(cause) = check_corruption(&config, &stored)?
         && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
     {
         return Ok(ExitReason::Stopped);
@@ -156,8 +158,8 @@ fn start_and_run(
 
 /// Returns true if the node would know another one after a restart.
 fn has_peers(config: &ServeConfig) -> bool {
-    let saved = SavedSettings::load(&config.data_dir).unwrap_or_default().member;
-    let has_saved_peers = saved.is_some_and(|saved| !saved.members.is_empty());
+    let settings = inspect(&config.data_dir).settings;
+    let has_saved_peers = settings.member().is_some_and(|saved| !saved.members.is_empty());
     config.has_raft_port() && (has_saved_peers || config.contacts().next().is_some())
 }
 
@@ -166,8 +168,8 @@ fn has_peers(config: &ServeConfig) -> bool {
 /// # Errors
 /// The directory is locked. Failing here saves startup from waiting for the lock a second time.
 /// Other errors are ignored, because startup reports them later.
-fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError> {
-    if !config.data_dir.join(stegcluster_config::datadir::IDENTITY_FILE).exists() {
+fn check_corruption(config: &ServeConfig, stored: &Stored) -> Result<Option<String>, DataDirError> {
+    if stored.data == NodeData::Empty {
         return Ok(None);
     }
     match DataDir::open(&config.data_dir, &config.id) {
@@ -183,8 +185,12 @@ fn run_until(
     stop: &CancellationToken,
     restart: &RestartRequest,
 ) -> Result<(), NodeError> {
+    // Check before the directory is created, and again under its lock, because another process may
+    // have changed it meanwhile.
     let credentials = NodeCredentials::read(&config)?;
+    credentials.check(&config, &inspect(&config.data_dir))?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
+    credentials.check(&config, &inspect(&config.data_dir))?;
     // Hold the directory lock until the database is closed. Otherwise the next process could get
     // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);

@@ -4,39 +4,30 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use serde_json::Value;
-use stegcluster_api::ident::FORMAT_PREVIOUS;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::raft::recover::has_old_membership;
 use stegcluster_cluster::store::{
     Column, Disk, Reader, StoreError, WatchedStore, decode, try_scan,
 };
-use stegcluster_config::datadir::{DataDir, DataDirError, SETTINGS_FILE, STORE_DIR, load_json};
+use stegcluster_config::datadir::{DataDir, DataDirError, STORE_DIR};
+use stegcluster_config::stored::Stored;
 
 use crate::rocks::{RocksStore, has_old_options};
 
-/// The empty files by which version 0.3.0 recorded a node's protection.
-const PROTECTION_FILES: [&str; 3] =
-    ["requires-certificates", "requires-secret-file", "requires-tokens"];
 /// An empty file in a store that has passed the check. It saves later starts from replaying the
 /// write-ahead log twice.
 const CHECKED_FILE: &str = "CHECKED";
 
-/// Checks the data directory `dir`, and changes nothing in it. Call this before locking it. Blocks
-/// on the disk.
+/// Checks the `stored` files and their database, and changes nothing. Call this before locking the
+/// directory. Blocks on the disk.
 ///
 /// # Errors
 /// [`DataDirError::OldVersion`]. Unreadable files are left to the code that opens the directory.
-pub fn refuse(dir: &Path) -> Result<(), DataDirError> {
-    let store = dir.join(STORE_DIR);
-    let identity = DataDir::peek(dir).ok().flatten();
-    let settings: Option<Value> = load_json(&dir.join(SETTINGS_FILE)).ok().flatten();
-    let is_old = identity.is_some_and(|it| it.format < FORMAT_PREVIOUS)
-        || settings.is_some_and(|it| it.get("restrictions").is_none())
-        || PROTECTION_FILES.iter().any(|file| dir.join(file).exists())
-        || has_old_options(&store)
-        || has_old_entries(&store).unwrap_or(false);
-    if is_old { Err(DataDirError::OldVersion { path: dir.to_owned() }) } else { Ok(()) }
+pub fn refuse(stored: &Stored) -> Result<(), DataDirError> {
+    let store = stored.dir.join(STORE_DIR);
+    let is_old =
+        stored.is_too_old || has_old_options(&store) || has_old_entries(&store).unwrap_or(false);
+    if is_old { Err(DataDirError::OldVersion { path: stored.dir.clone() }) } else { Ok(()) }
 }
 
 /// Returns true if the store of `datadir` certainly has no old entries. [`refuse`] also lets a
@@ -72,8 +63,9 @@ fn has_solo_records(store: &dyn Reader) -> Result<bool, StoreError> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use stegcluster_cluster::store::{Batch, Store as _, WriteDurability};
+    use stegcluster_config::datadir::SETTINGS_FILE;
     use stegcluster_fixtures::records::record;
 
     use super::*;
@@ -81,7 +73,7 @@ mod tests {
     fn is_refused_after(change: impl FnOnce(&DataDir)) -> bool {
         let dir = tempfile::tempdir().unwrap();
         change(&DataDir::open(dir.path(), &"n1".parse().unwrap()).unwrap());
-        refuse(dir.path()).is_err()
+        refuse(&stegcluster_config::stored::inspect(dir.path())).is_err()
     }
 
     fn is_refused_with(column: Column, key: &[u8], value: &Value) -> bool {
@@ -106,7 +98,7 @@ mod tests {
     #[test]
     fn protection_in_an_old_form_is_refused() {
         assert!(is_refused_after(|it| it.save(SETTINGS_FILE, &json!({"id": "n1"})).unwrap()));
-        for file in PROTECTION_FILES {
+        for file in ["requires-certificates", "requires-secret-file", "requires-tokens"] {
             assert!(is_refused_after(|it| std::fs::write(it.path().join(file), "").unwrap()));
         }
     }

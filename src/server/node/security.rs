@@ -1,16 +1,15 @@
 //! The node's certificate and cluster secret: reads them at the start, reloads them when
 //! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::{has_used_stored_secret, stored_secret};
 use stegcluster_cluster::replica::{NodeError, Replica};
-use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE};
-use stegcluster_config::saved::SavedSettings;
-use stegcluster_config::{Entry, ServeConfig, local_node};
+use stegcluster_config::datadir::{DataDirError, SECRET_FILE};
+use stegcluster_config::stored::{Damage, NodeData, Stored};
+use stegcluster_config::{ServeConfig, Start, local_node};
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
@@ -24,24 +23,14 @@ const CERTIFICATE_WARNING: &str = "certificate";
 /// The key of the warning about the secret's files.
 const SECRET_WARNING: &str = "secret_file";
 
-/// Returns true unless the node in `dir` is known to have no cluster yet.
-fn may_be_member(dir: &Path) -> bool {
-    match DataDir::peek(dir) {
-        Ok(identity) => identity.is_some_and(|identity| identity.cluster_uuid.is_some()),
-        Err(DataDirError::Corrupt { .. }) => true,
-        // The node cannot open this directory, and reports that itself.
-        Err(_) => false,
-    }
-}
-
 /// Reads the secret that the cluster generated, if there is one yet, or the operator's replacement.
 fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let file = config.data_dir.join(SECRET_FILE);
     if let Ok(replacement) = ClusterSecret::read_line(&file) {
         return Ok(Keyring::configured(replacement));
     }
-    let keyring = match &config.entry {
-        Entry::Invited(invitation) => Keyring::invited(invitation),
+    let keyring = match &config.start {
+        Start::Invited(invitation) => Keyring::invited(invitation),
         _ => Keyring::default(),
     };
     // A founder whose certificate was revoked under version 0.5.0 still has that copy.
@@ -76,12 +65,8 @@ impl NodeCredentials {
     /// Reads the certificate and the secret that `config` names.
     ///
     /// # Errors
-    /// A file cannot be read or is invalid. Or the node would have less protection than before, or
-    /// is a member without a secret.
+    /// A file cannot be read or is invalid.
     pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
-        if !config.settings.allow_less_protection {
-            SavedSettings::check_restrictions(config)?;
-        }
         let tls = config.tls.clone().map(Tls::read).transpose()?;
         config.settings.tokens.as_deref().map(AccessControl::check_file).transpose()?;
         let mut secret_warnings = Vec::new();
@@ -104,14 +89,28 @@ impl NodeCredentials {
         };
         // Peers may have dropped the old secret already. `reload_loop` reports errors.
         let _ = secret.reload(&config.secret_file());
-        // A keyring without a secret uses the public bootstrap key.
-        if secret.secret().is_none() && may_be_member(&config.data_dir) {
-            return Err(DataDirError::NoSecret { path: config.data_dir.clone() }.into());
-        }
         for warning in &secret_warnings {
             tracing::warn!("{warning}");
         }
         Ok(Self { secret, tls, secret_warnings: Arc::new(RwLock::new(secret_warnings)) })
+    }
+
+    /// Checks that a node with these credentials and `config` may use the `stored` directory.
+    ///
+    /// # Errors
+    /// The node would have less protection than before, or is a member without a secret.
+    pub fn check(&self, config: &ServeConfig, stored: &Stored) -> Result<(), DataDirError> {
+        stored.check_restrictions(config)?;
+        // The node cannot open a directory with other damage, and reports that itself.
+        let runs_as_member = matches!(
+            stored.data,
+            NodeData::Member(_) | NodeData::Outdated(_) | NodeData::Damaged(Damage::Corrupt)
+        );
+        // A keyring without a secret uses the public bootstrap key.
+        if runs_as_member && self.secret.secret().is_none() {
+            return Err(DataDirError::NoSecret { path: config.data_dir.clone() });
+        }
+        Ok(())
     }
 
     /// Returns how the node authenticates its peers.
@@ -173,8 +172,10 @@ fn reload_certificate(tls: &Tls) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use stegcluster_api::ident::ClusterUuid;
-    use stegcluster_config::datadir::{IDENTITY_FILE, Identity};
+    use stegcluster_config::datadir::{DataDir, IDENTITY_FILE, Identity};
     use stegcluster_config::resolve::{Layers, resolve};
+    use stegcluster_config::stored::inspect;
+    use stegcluster_platform::auth::KeyKind;
     use stegcluster_platform::clock;
 
     use super::*;
@@ -185,13 +186,13 @@ mod tests {
         let mut config = resolve(&Layers::default()).unwrap().config;
         config.data_dir = dir.path().to_owned();
         config.settings.allow_less_protection = true;
-        let uses_public_key = || match NodeCredentials::read(&config) {
-            Ok(credentials) => Some(
-                credentials.secret.outgoing_key().kind
-                    == stegcluster_platform::auth::KeyKind::WellKnown,
-            ),
-            Err(NodeError::DataDir(DataDirError::NoSecret { .. })) => None,
-            Err(error) => panic!("{error}"),
+        let uses_public_key = || {
+            let credentials = NodeCredentials::read(&config).unwrap();
+            match credentials.check(&config, &inspect(dir.path())) {
+                Ok(()) => Some(credentials.secret.outgoing_key().kind == KeyKind::WellKnown),
+                Err(DataDirError::NoSecret { .. }) => None,
+                Err(error) => panic!("{error}"),
+            }
         };
         let datadir = DataDir::open(dir.path(), &config.id).unwrap();
         assert_eq!(uses_public_key(), Some(true));

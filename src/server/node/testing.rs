@@ -15,7 +15,7 @@ use stegcluster_platform::rt::RaftRt;
 pub fn unjoined_replica(dir: &Path, raft_addr: String) -> Replica {
     let mut config = resolve(&Layers::default()).unwrap().config;
     let http_addr = "127.0.0.1:1".to_owned();
-    config.entry = stegcluster_config::Entry::Form;
+    config.start = stegcluster_config::Start::Form;
     config.peers = vec![PeerConfig { name: "n2".parse().unwrap(), http_addr, raft_addr }];
     let datadir = Arc::new(DataDir::open(dir, &config.id).unwrap());
     let rt = RaftRt::new(tokio::runtime::Handle::current());

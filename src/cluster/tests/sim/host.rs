@@ -25,7 +25,7 @@ use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteD
 use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::DataDir;
-use stegcluster_config::{Entry, PeerConfig, ServeConfig, Settings, SnapshotConfig, Timings};
+use stegcluster_config::{PeerConfig, ServeConfig, Settings, SnapshotConfig, Start, Timings};
 use stegcluster_platform::net;
 use stegcluster_platform::rt::RaftRt;
 use stegcluster_platform::sim::{self, disk, process};
@@ -136,7 +136,7 @@ impl Host {
             is_temporary: false,
             restricting_settings: BTreeMap::new(),
             hints: Vec::new(),
-            entry: if founders == 1 && index == 0 { Entry::Init } else { Entry::Form },
+            start: if founders == 1 && index == 0 { Start::Init } else { Start::Form },
             tls: None,
             settings: plain,
             timings: Timings::default(),

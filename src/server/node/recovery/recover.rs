@@ -22,6 +22,7 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy, restore_advice};
+use stegcluster_config::stored;
 
 use crate::node::old_version;
 use crate::rocks::{RequiredFiles, RocksStore};
@@ -89,7 +90,7 @@ impl SurvivingNode {
     /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
-        old_version::refuse(path)?;
+        old_version::refuse(&stored::inspect(path))?;
         let identity = DataDir::peek(path)?;
         let identity =
             identity.ok_or_else(|| DataDirError::NotDataDir { path: path.to_owned() })?;
@@ -145,7 +146,7 @@ pub fn accept_corruption(path: &Path, backup: &Path) -> Result<RecoveryReport, R
 
 fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
     check_owner(path)?;
-    old_version::refuse(path)?;
+    old_version::refuse(&stored::inspect(path))?;
     let datadir = DataDir::open_corrupt(path)?;
     check_has_ledger(&datadir)?;
     make_copy(&datadir, backup)?;

@@ -17,6 +17,7 @@ use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
+use stegcluster_config::stored::inspect;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::observe::log;
@@ -78,6 +79,8 @@ fn request_identity(
     quarantine: &QuarantinedDir,
     stop: &CancellationToken,
 ) -> Result<Option<Identity>, NodeError> {
+    let credentials = NodeCredentials::read(config)?;
+    credentials.check(config, &inspect(&config.data_dir))?;
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let instance = InstanceUuid(clock::uuid_v4());
     let former = quarantine.cluster().zip(quarantine.raft_id());
@@ -86,7 +89,7 @@ fn request_identity(
         LocalPeer::new(config.id.clone()),
         FaultGate::default(),
     )
-    .with_trust(NodeCredentials::read(config)?.peer_auth());
+    .with_trust(credentials.peer_auth());
     links.move_to(Location::at_start(config));
     let join = JoinRequest { former, ..JoinRequest::new(config, instance, &links) };
     let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();

@@ -1,0 +1,485 @@
+//! Decides which node starts, in which data directory, and how it gets into its cluster. Begin with
+//! [`decide`], which does no I/O. `tests/it/start.rs` shows its decisions in a table.
+//!
+//! Only the flags and the data directories decide. What the machine remembers only improves the
+//! advice.
+
+use std::path::Path;
+
+use itertools::Itertools as _;
+use stegcluster_api::ident::NodeName;
+
+use crate::error::Mismatch;
+use crate::refusal::{Refusal, WayBack};
+use crate::serve_config::Start;
+use crate::settings::NodeSettings;
+use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings};
+use crate::survey::{Survey, with_id};
+
+type Result<T> = std::result::Result<T, Refusal>;
+
+/// The settings on which a start depends.
+pub(super) struct StartFlags<'a> {
+    pub node: &'a NodeSettings,
+    pub has_secret_file: bool,
+    pub allows_less_protection: bool,
+}
+
+/// What a start does.
+pub(super) struct Decision<'a> {
+    pub id: NodeName,
+    /// The node's data directory.
+    pub stored: &'a Stored,
+    pub start: Start,
+    /// Why the node cannot start, although its settings are valid. `--print-config` ignores this.
+    pub refusal: Option<Refusal>,
+}
+
+/// Decides what a start with `flags` does on the machine of `survey`.
+///
+/// # Errors
+/// The flags contradict each other, or a data directory.
+pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<Decision<'a>> {
+    let (id, stored) = match &flags.node.data_dir {
+        Some(setting) => choose_given_dir(flags, setting, survey)?,
+        None => choose_default_dir(flags, survey)?,
+    };
+    check_usable(flags, stored)?;
+    let start = choose_start(flags, &id, stored)?;
+    if matches!(stored.data, NodeData::Outdated(_)) && start != Start::Isolated {
+        return Err(Refusal::Outdated { id, dir: stored.dir.clone() });
+    }
+    let refusal = if flags.node.data_dir.is_none() && survey.user.dirs.nodes.is_none() {
+        Some(Refusal::NoHome)
+    } else if start == Start::Resume && !stored.has_member() {
+        let is_default = stored.dir.parent() == survey.user.dirs.nodes.as_deref();
+        let way_back = if survey.user.dirs.is_sudo && is_default {
+            Some(WayBack::LeaveOutSudo)
+        } else {
+            WayBack::find(&survey.user)
+        };
+        Some(Refusal::NoNode { dir: stored.dir.clone(), is_default, way_back })
+    } else {
+        None
+    };
+    Ok(Decision { id, stored, start, refusal })
+}
+
+/// Returns the node's name if `data_dir` is set. Without `--id`, it is the only member there.
+pub(super) fn name_in_given_dir(
+    node: &NodeSettings,
+    members: &[Stored],
+) -> std::result::Result<NodeName, Mismatch> {
+    match members.iter().filter_map(Stored::name).at_most_one() {
+        Ok(only) => Ok(node.name_or(only)),
+        Err(_) if node.id.is_some() => Ok(node.name_or(None)),
+        Err(mut names) => {
+            let names = names.join(", ");
+            let cause = format!("several nodes have run there ({names}); choose one with --id");
+            Err(Mismatch::new(&["data_dir"], cause))
+        }
+    }
+}
+
+fn choose_given_dir<'a>(
+    flags: &StartFlags<'_>,
+    setting: &Path,
+    survey: &'a Survey,
+) -> Result<(NodeName, &'a Stored)> {
+    let id = name_in_given_dir(flags.node, &survey.given)?;
+    let stored = survey.at(&with_id(setting, &id));
+    if stored.has_member() {
+        check_cluster(flags, &id, stored, survey)?;
+    } else if flags.node.init
+        && let Some(other) = survey.given.first()
+    {
+        return Err(Refusal::SecondLedger { id, other: other.into() });
+    }
+    Ok((id, stored))
+}
+
+fn choose_default_dir<'a>(
+    flags: &StartFlags<'_>,
+    survey: &'a Survey,
+) -> Result<(NodeName, &'a Stored)> {
+    let node = flags.node;
+    let members = survey.user.members();
+    let own = match (&node.id, &members[..]) {
+        (None, [only]) => Some(*only),
+        (None, _) => None,
+        (Some(id), _) => {
+            let named = members.iter().find(|member| member.name() == Some(id));
+            named.or_else(|| members.iter().find(|member| member.name().is_none())).copied()
+        }
+    };
+    let id = node.name_or(own.and_then(Stored::name));
+    if let Some(member) = own.or(members.first().copied()) {
+        check_cluster(flags, &id, member, survey)?;
+    }
+    if let Some(member) = own {
+        return Ok((id, member));
+    }
+
+    // A further node may only join those on this machine. No cluster forms from a list with a
+    // member.
+    let neighbours = survey.neighbours(&id);
+    let has_member_as_neighbour =
+        members.iter().filter_map(|member| member.name()).any(|name| neighbours.contains(&name));
+    let joins = node.id.is_some() && (node.join.is_some() || has_member_as_neighbour);
+    if !members.is_empty() && !joins {
+        return Err(Refusal::OtherNodes { members: members.into_iter().map_into().collect() });
+    }
+    // The list decides which node is the first, so that nodes that start together need no lock.
+    let first = survey.at(&survey.user.dirs.first_node_dir());
+    let is_first = neighbours.iter().all(|neighbour| id < **neighbour) && !first.has_member();
+    let stored = if is_first { first } else { survey.at(&survey.user.dirs.further_node_dir(&id)) };
+    Ok((id, stored))
+}
+
+/// Fails if the flags of the node `id` are for another cluster than that of `member`.
+fn check_cluster(
+    flags: &StartFlags<'_>,
+    id: &NodeName,
+    member: &Stored,
+    survey: &Survey,
+) -> Result<()> {
+    let node = flags.node;
+    let is_dir_given = node.data_dir.is_some();
+    let others = node.listed_others(id);
+    let (is_invited_here, is_invited_elsewhere) = match (&node.invitation, member.cluster()) {
+        (Some(invitation), Some(cluster)) => {
+            (invitation.is_for(cluster), !invitation.is_for(cluster))
+        }
+        _ => (false, false),
+    };
+    let is_single =
+        member.history == PeerHistory::Single && !matches!(member.data, NodeData::Outdated(_));
+    let is_further_node = is_invited_here && member.name() != Some(id);
+    if is_single && (others > 0 || node.join.is_some()) && !is_further_node {
+        return Err(Refusal::SingleNode { member: member.into(), is_dir_given });
+    }
+    // People try three nodes on one machine, and then give the same names to three laptops.
+    let follows_trial = !is_dir_given
+        && others > survey.neighbours(id).len()
+        && matches!(member.history, PeerHistory::Single | PeerHistory::OneMachine);
+    if is_invited_elsewhere || follows_trial {
+        return Err(Refusal::OtherCluster { member: member.into(), is_dir_given });
+    }
+    Ok(())
+}
+
+/// Fails if the data is gone, or if the restrictions are unknown and the user does not accept that.
+fn check_usable(flags: &StartFlags<'_>, stored: &Stored) -> Result<()> {
+    match (&stored.data, &stored.settings) {
+        (NodeData::BrokenLink(target), _) => {
+            Err(Refusal::BrokenLink { dir: stored.dir.clone(), target: target.clone() })
+        }
+        (_, StoredSettings::Corrupt(cause)) if !flags.allows_less_protection => {
+            Err(Refusal::UnknownRestrictions { cause: cause.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Result<Start> {
+    let node = flags.node;
+    let has_join = node.join.is_some();
+    let has_peers = node.listed_others(id) > 0;
+    check_consistent(node, has_peers, stored)?;
+    if !has_join && node.nodes.is_none() {
+        check_start_without_addresses(id, stored)?;
+    }
+    if let Some(invitation) = &node.invitation {
+        Ok(Start::Invited(invitation.clone()))
+    } else if stored.has_member() && !has_join && node.lists_only_itself_on_loopback(id) {
+        Ok(Start::Isolated)
+    } else if stored.has_member() {
+        Ok(Start::Resume)
+    } else if has_join && (flags.has_secret_file || stored.has_secret) {
+        Ok(Start::JoinWithSecret)
+    } else if has_join {
+        Err(Refusal::NoCredential { id: node.id.clone(), dir: stored.dir.clone() })
+    } else if has_peers {
+        Ok(Start::Form)
+    } else if node.init || node.nodes.is_some() {
+        Ok(Start::Init)
+    } else {
+        // `decide` notices that there is nothing to resume.
+        Ok(Start::Resume)
+    }
+}
+
+/// Fails if the flags name two ways into a cluster, or only a part of one.
+fn check_consistent(node: &NodeSettings, has_peers: bool, stored: &Stored) -> Result<()> {
+    let begins = node.init && !stored.has_member();
+    let cause = if node.invitation.is_some() && node.join.is_none() && !has_peers {
+        "needs --join and a member's address"
+    } else if begins && node.join.is_some() {
+        "a node cannot have both --init and --join"
+    } else if begins && node.nodes.is_some() {
+        "a node with a node list (--peers) needs no such flag; leave out one of the two"
+    } else {
+        return Ok(());
+    };
+    Err(Mismatch::new(&["invitation", "join", "init"], cause).into())
+}
+
+/// Fails if the member does not know its peers. Also fails if it is a copy whose original still
+/// exists, because its peers would take it for a rollback.
+fn check_start_without_addresses(id: &NodeName, stored: &Stored) -> Result<()> {
+    let (id, dir) = (stored.name().unwrap_or(id).clone(), stored.dir.clone());
+    if stored.history == PeerHistory::NotSaved {
+        return Err(Refusal::PeersNotSaved { id, dir });
+    }
+    let has_peers = stored.settings.member().is_some_and(|saved| !saved.members.is_empty());
+    match &stored.original {
+        Some(original) if has_peers => Err(Refusal::Copy { id, dir, original: original.clone() }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    use std::fs;
+
+    use serde_json::json;
+    use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
+    use uuid::Uuid;
+
+    use std::path::PathBuf;
+    use stegcluster_api::ident::ClusterUuid;
+
+    use crate::datadir::{
+        BOOTSTRAP_FILE, DataDir, IDENTITY_FILE, Identity, SETTINGS_COPY_FILE, SETTINGS_FILE,
+    };
+    use crate::error::Result;
+    use crate::layer::Layer;
+    use crate::resolve::{Layers, resolve};
+    use crate::saved::{SavedMember, SavedSettings};
+    use crate::stored::inspect;
+    use crate::user_dirs::{LocalNode, RememberedMembership, UserDirs};
+    use crate::{ServeConfig, Start};
+
+    const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
+    const LAPTOPS: &str = "nodes=n1=203.0.113.1:8081,n2=203.0.113.2:8082,n3=203.0.113.3:8083";
+    const LOCAL: &str = "nodes=n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
+    const OTHER_CLUSTER: &str = "To leave it, run `stegcluster start-over`";
+
+    fn invited(id: &str, cluster: ClusterUuid) -> String {
+        let secret = ClusterSecret::from_bytes(&[1; 16]).unwrap();
+        let invitation = Invitation::new(cluster, &secret, InvitationId(1));
+        format!("id={id} join=127.0.0.2 invitation={invitation}")
+    }
+
+    /// A home directory.
+    struct Home(tempfile::TempDir);
+
+    impl Home {
+        fn new() -> Self {
+            Self(tempfile::tempdir().unwrap())
+        }
+
+        fn path(&self, name: &str) -> PathBuf {
+            self.0.path().join(name)
+        }
+
+        /// Resolves `settings`, which are `KEY=VALUE` with spaces between. `~` is this directory.
+        fn config(&self, settings: &str) -> Result<ServeConfig> {
+            let mut flags = Layer::default();
+            for setting in settings.split_whitespace() {
+                flags.assignment(&setting.replace('~', self.0.path().to_str().unwrap())).unwrap();
+            }
+            let layers = Layers { flags, user_dirs: self.user(), ..Layers::default() };
+            let resolved = resolve(&layers)?;
+            resolved.check_start()?;
+            Ok(resolved.config)
+        }
+
+        fn user(&self) -> UserDirs {
+            let [nodes, state] = ["stegcluster", "state"].map(|it| Some(self.path(it)));
+            UserDirs { nodes, state, is_sudo: false }
+        }
+
+        /// Leaves the files of a node that has run with `settings`.
+        fn run(&self, settings: &str) {
+            let config = self.config(settings).unwrap();
+            let dir = DataDir::open(&config.data_dir, &config.id).unwrap();
+            dir.save_identity(&Identity { cluster_uuid: Some(CLUSTER), ..dir.identity() }).unwrap();
+            let founders = vec![0; config.peers.len() + 1];
+            dir.save(BOOTSTRAP_FILE, &json!({"chosen": {"founders": founders}})).unwrap();
+            let member = SavedMember::new(&config, &config.advertise, config.contacts().collect());
+            SavedSettings::save(&dir, &config, Some(member)).unwrap();
+            let node = LocalNode {
+                peers: config.contacts().map(|it| it.http_addr).collect(),
+                membership: Some(RememberedMembership { id: config.id.clone(), cluster: CLUSTER }),
+                data_dir: config.data_dir,
+                ..LocalNode::default()
+            };
+            fs::create_dir_all(self.path("state")).unwrap();
+            fs::write(self.path("state").join(config.id.as_str()), json!(node).to_string())
+                .unwrap();
+        }
+
+        fn delete(&self, dir: &str) {
+            fs::remove_dir_all(self.path(dir)).unwrap();
+        }
+
+        #[track_caller]
+        fn assert_uses(&self, settings: &str, dir: &str) -> ServeConfig {
+            let config = self.config(settings).unwrap();
+            assert_eq!(config.data_dir, self.path("stegcluster").join(dir), "{settings}");
+            config
+        }
+
+        #[track_caller]
+        fn assert_refuses(&self, settings: &str, advice: &str) {
+            let error = self.config(settings).unwrap_err().to_string();
+            assert!(error.contains(advice), "{settings}: {error}");
+        }
+    }
+
+    #[test]
+    fn member_from_a_list_starts_with_any_hint_but_under_no_other_name() {
+        let home = Home::new();
+        home.run(&format!("id=n2 {LAPTOPS}"));
+        for settings in
+            ["", "id=n2", "init=true", "join=203.0.113.9", LAPTOPS, "nodes=n1=203.0.113.7"]
+        {
+            let config = home.assert_uses(settings, "node");
+            assert_eq!((config.id.as_str(), config.listen.port()), ("n2", 8082));
+            assert_eq!(config.start, Start::Resume);
+        }
+        home.assert_refuses(&format!("id=n3 {LAPTOPS}"), "To start n2, run `stegcluster serve`");
+        home.assert_refuses(&invited("n2", ClusterUuid(Uuid::nil())), OTHER_CLUSTER);
+        fs::write(home.path("stegcluster/node").join(IDENTITY_FILE), "corrupt").unwrap();
+        assert_eq!(home.assert_uses("", "node").id.as_str(), "n2");
+    }
+
+    #[test]
+    fn three_nodes_on_one_machine_get_a_directory_each_in_any_order() {
+        let home = Home::new();
+        for (id, dir) in [("n3", "node-n3"), ("n1", "node"), ("n2", "node-n2")] {
+            let line = format!("id={id} {LOCAL}");
+            assert_eq!(home.assert_uses(&line, dir).start, Start::Form);
+            home.run(&line);
+            assert!(home.assert_uses(&format!("id={id}"), dir).listen.ip().is_loopback());
+        }
+        home.assert_refuses("", "`stegcluster serve --id NAME` for each of n1, n2, n3");
+        home.assert_uses(&invited("n4", CLUSTER), "node-n4");
+        for id in ["n1", "n2"] {
+            home.assert_refuses(&format!("id={id} {LAPTOPS}"), OTHER_CLUSTER);
+        }
+    }
+
+    #[test]
+    fn plain_start_never_begins_a_ledger() {
+        let home = Home::new();
+        let assert_all_refused = || {
+            for settings in ["", "id=n2", "data_dir=~/other", "listen=0.0.0.0", "secret_file=x"] {
+                for way in ["--local 3", "--init", "--peers", "members invite"] {
+                    home.assert_refuses(settings, way);
+                }
+            }
+        };
+        assert_all_refused();
+        // The cluster of this node never formed.
+        DataDir::open(&home.path("stegcluster/node"), &"n3".parse().unwrap()).unwrap();
+        assert_all_refused();
+        home.run(LAPTOPS);
+        home.delete("stegcluster");
+        assert_all_refused();
+        assert_eq!(home.assert_uses(LAPTOPS, "node").start, Start::Form);
+        assert_eq!(home.assert_uses("init=true", "node").start, Start::Init);
+    }
+
+    #[test]
+    fn refusal_first_names_the_way_to_an_existing_member() {
+        let home = Home::new();
+        home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
+        home.assert_refuses("", "no node. To start n2, run `stegcluster serve --data-dir ");
+        let user_dirs = UserDirs { is_sudo: true, ..home.user() };
+        let resolved = resolve(&Layers { user_dirs, ..Layers::default() }).unwrap();
+        let error = resolved.check_start().unwrap_err();
+        assert!(error.to_string().contains("no node. Leave out sudo"), "{error}");
+    }
+
+    #[test]
+    fn single_node_that_gets_other_nodes_is_told_to_invite_them() {
+        for dir in ["", "data_dir=~/own"] {
+            let home = Home::new();
+            home.run(&format!("init=true {dir}"));
+            for others in [LAPTOPS, LOCAL, &format!("id=n2 {LAPTOPS}"), "join=203.0.113.2"] {
+                let error = home.config(&format!("{others} {dir}")).unwrap_err().to_string();
+                assert!(error.find("members invite").unwrap() < error.find("start-over").unwrap());
+            }
+        }
+    }
+
+    #[test]
+    fn single_node_stays_on_loopback_until_it_is_given_an_address() {
+        let home = Home::new();
+        let unformed = home.config(&format!("{LAPTOPS} listen=203.0.113.1")).unwrap();
+        SavedSettings::save(
+            &DataDir::open(&unformed.data_dir, &unformed.id).unwrap(),
+            &unformed,
+            None,
+        )
+        .unwrap();
+        for settings in ["init=true", "init=true", ""] {
+            let config = home.assert_uses(settings, "node");
+            inspect(&config.data_dir).check_restrictions(&config).unwrap();
+            assert!(config.listen.ip().is_loopback() && config.raft_listen.ip().is_loopback());
+            home.run(settings);
+        }
+        home.assert_uses(&invited("n2", CLUSTER), "node-n2");
+        for settings in ["listen=0.0.0.0", "init=true", ""] {
+            let config = home.assert_uses(settings, "node");
+            inspect(&config.data_dir).check_restrictions(&config).unwrap();
+            assert!(config.listen.ip().is_unspecified(), "{settings}");
+            home.run(settings);
+        }
+    }
+
+    #[test]
+    fn configuration_of_the_package_begins_no_second_ledger_under_another_name() {
+        let home = Home::new();
+        home.run("id=n1 init=true data_dir=~/lib/{id}");
+        home.assert_refuses("id=n2 init=true data_dir=~/lib/{id}", "n1 already has a ledger");
+    }
+
+    #[test]
+    fn address_of_a_node_that_never_formed_does_not_restrict_an_invited_one() {
+        let home = Home::new();
+        let unformed = home.config(&format!("{LAPTOPS} listen=203.0.113.1")).unwrap();
+        let dir = DataDir::open(&unformed.data_dir, &unformed.id).unwrap();
+        SavedSettings::save(&dir, &unformed, None).unwrap();
+        home.assert_uses(&invited("n1", CLUSTER), "node");
+        home.assert_refuses(LAPTOPS, "listens only on 203.0.113.1");
+    }
+
+    #[test]
+    fn founder_with_corrupt_settings_may_join_the_nodes_that_it_invited() {
+        let home = Home::new();
+        home.run("init=true");
+        for file in [SETTINGS_FILE, SETTINGS_COPY_FILE] {
+            fs::write(home.path("stegcluster/node").join(file), "corrupt").unwrap();
+        }
+        home.assert_uses("join=127.0.0.2 allow_less_protection=true", "node");
+    }
+
+    #[test]
+    fn separate_raft_host_survives_a_plain_start() {
+        let home = Home::new();
+        home.run("nodes=n1=127.0.0.1:8081/127.0.0.2:5001,n2=127.0.0.1:8082");
+        assert_eq!(home.assert_uses("", "node").raft_advertise, "127.0.0.2:5001");
+    }
+
+    #[test]
+    fn broken_link_to_the_data_is_refused() {
+        let home = Home::new();
+        fs::create_dir(home.path("stegcluster")).unwrap();
+        std::os::unix::fs::symlink(home.path("gone"), home.path("stegcluster/node")).unwrap();
+        home.assert_refuses("init=true", "which is gone");
+    }
+}

@@ -1,0 +1,122 @@
+//! Collects everything on this machine on which a start depends, so that `start` can decide without
+//! I/O. Begin with [`Survey::take`].
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use itertools::Itertools as _;
+use stegcluster_api::ident::NodeName;
+
+use crate::nodes::{Machine, PeerConfig};
+use crate::settings::NodeSettings;
+use crate::stored::{Stored, inspect};
+use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, LocalNode, UserDirs, entries};
+
+/// The nodes of the current user.
+pub struct UserNodes {
+    /// Where this user's files are.
+    pub dirs: UserDirs,
+    /// The default data directories. The first one need not exist.
+    pub defaults: Vec<Stored>,
+    /// The nodes that this machine remembers, the newest first, each with its data directory.
+    pub(super) remembered: Vec<(LocalNode, Stored)>,
+}
+
+impl UserNodes {
+    /// Inspects the data directories of the user with these `dirs`. Blocks on the disk.
+    pub fn find(dirs: UserDirs) -> Self {
+        let mut defaults = Vec::new();
+        if let Some(parent) = &dirs.nodes {
+            defaults.push(inspect(&parent.join(FIRST_NODE_DIR)));
+            defaults.extend(nodes_in(parent, FURTHER_NODE_PREFIX));
+        }
+        let with_data = |(_, node): (PathBuf, LocalNode)| {
+            let stored = inspect(&node.data_dir);
+            (node, stored)
+        };
+        let remembered = dirs.remembered().into_iter().map(with_data).collect();
+        Self { dirs, defaults, remembered }
+    }
+
+    /// Returns the default data directories that have a member.
+    pub fn members(&self) -> Vec<&Stored> {
+        self.defaults.iter().filter(|stored| stored.has_member()).collect()
+    }
+}
+
+/// What this machine has, as far as a start with certain settings may need it.
+pub(super) struct Survey {
+    pub user: UserNodes,
+    /// The members in the directories that the setting `data_dir` can mean, whatever its `{id}` is.
+    pub given: Vec<Stored>,
+    /// Each directory in which the node may end up.
+    candidates: Vec<Stored>,
+    /// The machine of each node in the node list.
+    machines: BTreeMap<NodeName, Machine>,
+}
+
+impl Survey {
+    /// Inspects the directories that `flags` can mean, and the own addresses. Blocks on the disk.
+    pub fn take(flags: &NodeSettings, dirs: &UserDirs) -> Self {
+        let given = flags.data_dir.as_deref().map(members_at).unwrap_or_default();
+        let own_name = flags.name_or(None);
+        let candidates = match &flags.data_dir {
+            Some(setting) => {
+                let names = given.iter().filter_map(Stored::name).chain([&own_name]);
+                names.map(|name| with_id(setting, name)).unique().collect()
+            }
+            None => vec![dirs.first_node_dir(), dirs.further_node_dir(&own_name)],
+        };
+        let machine = |node: PeerConfig| (node.name, Machine::at(&node.raft_addr));
+        Self {
+            user: UserNodes::find(dirs.clone()),
+            candidates: candidates.iter().map(|dir| inspect(dir)).collect(),
+            machines: flags.listed().into_iter().map(machine).collect(),
+            given,
+        }
+    }
+
+    /// Returns what `dir` holds. It must be a directory that the settings can mean.
+    pub fn at(&self, dir: &Path) -> &Stored {
+        let found = self.candidates.iter().find(|stored| stored.dir == dir);
+        found.expect("the survey has each directory that its settings can mean")
+    }
+
+    /// Returns the other nodes that the list places on the machine of `id`.
+    pub fn neighbours(&self, id: &NodeName) -> Vec<&NodeName> {
+        let own = self.machines.get(id).unwrap_or(&Machine::This);
+        let nodes = self.machines.iter().filter(|(name, machine)| *name != id && *machine == own);
+        nodes.map(|(name, _)| name).collect()
+    }
+}
+
+/// Returns the directory that the setting `data_dir` means for the node `id`.
+pub(super) fn with_id(data_dir: &Path, id: &NodeName) -> PathBuf {
+    data_dir.to_string_lossy().replace("{id}", id.as_str()).into()
+}
+
+/// Returns the members in the directories that the setting `data_dir` can mean. Blocks on the disk.
+pub(super) fn members_at(data_dir: &Path) -> Vec<Stored> {
+    let mut nodes = match data_dir.to_string_lossy().strip_suffix("/{id}") {
+        Some(parent) => nodes_in(Path::new(parent), ""),
+        None => vec![inspect(data_dir)],
+    };
+    nodes.retain(Stored::has_member);
+    nodes
+}
+
+/// Inspects the subdirectories of `parent` whose name is `prefix` and the name of their node. That
+/// leaves out copies.
+fn nodes_in(parent: &Path, prefix: &str) -> Vec<Stored> {
+    let node = |dir: PathBuf| {
+        let name = dir.file_name()?.to_str()?.strip_prefix(prefix)?;
+        let stored = inspect(&dir);
+        let is_named_after_node = match stored.data.identity() {
+            Some(identity) => identity.node.as_str() == name,
+            // The names of the copies that `recover` and `start-over` make have a dot.
+            None => dir.is_dir() && !name.contains('.'),
+        };
+        is_named_after_node.then_some(stored)
+    };
+    entries(parent).filter_map(node).collect()
+}

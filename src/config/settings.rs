@@ -132,7 +132,7 @@ pub struct Settings {
     #[command(flatten)]
     pub(super) tls: TlsSettings,
     /// File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate
-    /// each other by it [default: a random one, in the data directory]
+    /// each other by it. A copy of a member's cluster.secret works too [default: a random one, in the data directory]
     #[arg(long = "cluster-secret-file", env = "STEGCLUSTER_SECRET_FILE")]
     #[arg(value_name = "FILE", help_heading = SECURITY)]
     pub secret_file: Option<PathBuf>,

@@ -11,7 +11,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_fixtures::certs::TestCa;
-use stegcluster_platform::auth::{ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText};
+use stegcluster_platform::auth::{
+    ClusterSecret, Keyring, PeerAuth, RootCerts, SecretFile, SecretText,
+};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial;
@@ -176,7 +178,7 @@ impl Site {
                 PeerAuth::Secret(keyring)
             }
             Mode::SecretFileAndHttps => {
-                PeerAuth::Secret(Keyring::configured(ClusterSecret::read(&file).unwrap().0))
+                PeerAuth::Secret(Keyring::from_file(&SecretFile::read(&file).unwrap()))
             }
         }
     }

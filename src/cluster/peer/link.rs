@@ -21,7 +21,7 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
 };
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_platform::auth::{ClusterSecret, KeyKind, PeerAuth, SecretText};
+use stegcluster_platform::auth::{ClusterSecret, PeerAuth, SecretText};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
@@ -555,7 +555,7 @@ impl Link {
         // node knows the secret.
         let is_reusable = match &self.links.trust {
             PeerAuth::Open => true,
-            PeerAuth::Secret(keyring) => keyring.outgoing_key().kind == KeyKind::Cluster,
+            PeerAuth::Secret(keyring) => keyring.secret().is_some(),
         };
         let key = self.pool_key();
         let mut connection = self.acquire(&key, is_reusable).await?;

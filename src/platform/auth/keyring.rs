@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::CredentialError;
 use super::invitation::{Invitation, InvitationId};
-use super::secret::{ClusterSecret, SecretText};
+use super::secret::{ClusterSecret, SecretFile, SecretText};
 
 /// The secrets by which a node authenticates its peers. Clones share their state.
 ///
@@ -25,13 +25,13 @@ use super::secret::{ClusterSecret, SecretText};
 #[derive(Debug, Clone, Default)]
 pub struct Keyring {
     state: Arc<RwLock<KeyringState>>,
-    /// True if outgoing connections do not use the new secret. See [`Keyring::fallback`].
-    is_fallback: bool,
 }
 
 #[derive(Debug, Default)]
 struct KeyringState {
     current: Option<HandshakeKey>,
+    /// The other meaning of the file that `current` comes from: see [`SecretFile`].
+    alternative: Option<HandshakeKey>,
     /// The secret that is about to replace `current`.
     new: Option<HandshakeKey>,
     configured: bool,
@@ -71,6 +71,11 @@ impl HandshakeKey {
 }
 
 impl KeyringState {
+    /// Returns the secrets that give access, in the order in which outgoing connections try them.
+    fn keys(&self) -> impl Iterator<Item = &HandshakeKey> {
+        self.new.iter().chain(&self.current).chain(&self.alternative)
+    }
+
     fn well_known_key(&self) -> HandshakeKey {
         let secret = ClusterSecret::from_bytes(b"stegcluster before the first secret");
         HandshakeKey {
@@ -93,7 +98,7 @@ impl KeyringState {
     /// Makes the new secret the current one, if it equals `secret`. Returns true if it did.
     fn promote(&mut self, secret: &ClusterSecret) -> bool {
         let Some(new) = self.new.take_if(|new| new.secret == *secret) else { return false };
-        if let Some(old) = self.current.replace(new) {
+        for old in self.current.replace(new).into_iter().chain(self.alternative.take()) {
             old.revoked.cancel();
         }
         self.configured = true;
@@ -112,7 +117,14 @@ impl Keyring {
     pub fn configured(secret: ClusterSecret) -> Self {
         let current = Some(HandshakeKey::new(secret));
         let state = KeyringState { current, configured: true, ..KeyringState::default() };
-        Self { state: Arc::new(RwLock::new(state)), is_fallback: false }
+        Self { state: Arc::new(RwLock::new(state)) }
+    }
+
+    /// Like [`Self::configured`], with every meaning of `file`.
+    pub fn from_file(file: &SecretFile) -> Self {
+        let keyring = Self::configured(file.whole.clone());
+        keyring.state.write().alternative = file.generated.clone().map(HandshakeKey::new);
+        keyring
     }
 
     /// Connects with the key of `invitation`, instead of the well-known one.
@@ -121,7 +133,7 @@ impl Keyring {
         let invitation =
             Some(HandshakeKey { kind, ..HandshakeKey::new(invitation.handshake_secret()) });
         let state = KeyringState { invitation, ..KeyringState::default() };
-        Self { state: Arc::new(RwLock::new(state)), is_fallback: false }
+        Self { state: Arc::new(RwLock::new(state)) }
     }
 
     /// Returns true if an operator provided the secret.
@@ -146,26 +158,33 @@ impl Keyring {
         self.state.read().new.as_ref().map(|key| key.secret.clone())
     }
 
-    /// Returns the key for an outgoing connection.
-    pub fn outgoing_key(&self) -> HandshakeKey {
-        let state = self.state.read();
-        match (&state.new, &state.current) {
-            (Some(new), _) if !self.is_fallback => new.clone(),
-            (_, Some(current)) => current.clone(),
-            (_, None) => state.invitation.clone().unwrap_or_else(|| state.well_known_key()),
-        }
+    /// Returns every secret that gives access now. A peer may have sealed a backup with any of them.
+    pub fn secrets(&self) -> Vec<ClusterSecret> {
+        self.state.read().keys().map(|key| key.secret.clone()).collect()
     }
 
-    /// Returns the keyring for a second attempt, after a peer has rejected the new secret. Returns
-    /// `None` if there is only one secret.
-    pub fn fallback(&self) -> Option<Self> {
-        self.new_secret().map(|_| Self { is_fallback: true, ..self.clone() })
+    /// Returns the key that an outgoing connection tries first, and those that it tries if the peer
+    /// rejects that one.
+    pub fn outgoing_keys(&self) -> (HandshakeKey, Vec<HandshakeKey>) {
+        let state = self.state.read();
+        let mut keys = state.keys().cloned();
+        let without_secret = || state.invitation.clone().unwrap_or_else(|| state.well_known_key());
+        (keys.next().unwrap_or_else(without_secret), keys.collect())
+    }
+
+    /// Notes that a peer has accepted `secret`, after it has rejected another one. If that is the
+    /// other meaning of this node's [`SecretFile`], it is the one that the cluster uses.
+    pub fn prefer(&self, secret: &ClusterSecret) {
+        let state = &mut *self.state.write();
+        if state.alternative.as_ref().is_some_and(|key| key.secret == *secret) {
+            std::mem::swap(&mut state.current, &mut state.alternative);
+        }
     }
 
     /// Returns the keys that an incoming connection may use, if it claims a key of this `kind`.
     pub fn incoming_keys(&self, kind: KeyKind) -> Vec<HandshakeKey> {
         let state = self.state.read();
-        let secrets = state.new.iter().chain(&state.current).cloned();
+        let secrets = state.keys().cloned();
         match kind {
             KeyKind::Cluster => secrets.collect(),
             KeyKind::Invitation(id) => {
@@ -196,7 +215,10 @@ impl Keyring {
         // A configured secret may have come through a pipe or a temporary file.
         let stored = match (file.is_file(), self.is_configured()) {
             (false, _) => None,
-            (true, true) => ClusterSecret::read(file).ok().map(|(secret, _)| secret),
+            (true, true) => match SecretFile::read(file) {
+                Ok(read) if !read.has(&current) => Some(read.whole),
+                Ok(_) | Err(_) => None,
+            },
             (true, false) => ClusterSecret::read_line(file).ok(),
         };
         let changed = stored.filter(|stored| *stored != current);
@@ -209,8 +231,9 @@ impl Keyring {
             return Ok(true);
         }
         let cause = format!(
-            "it has changed, but this node still uses the earlier secret; to replace that, first \
-             write the new one to {} (see \"Revoke a node\" in SECURITY.md)",
+            "it has changed, but this node still uses the earlier secret. If that was a wrong one, \
+             restart the node. To replace the secret of the whole cluster, first write the new one \
+             to {} (see \"Revoke a node\" in SECURITY.md)",
             new_file.display()
         );
         Err(CredentialError::unusable(file, cause))
@@ -239,13 +262,13 @@ mod tests {
     fn rename_revokes_the_old_secret_and_anonymous_peers() {
         let dir = tempfile::tempdir().unwrap();
         let (keyring, file) = generated(dir.path());
-        let old = keyring.outgoing_key();
+        let old = keyring.outgoing_keys().0;
         let anonymous = keyring.incoming_keys(KeyKind::WellKnown).remove(0);
         fs::write(new_secret_file(&file), NEW).unwrap();
         assert!(!keyring.reload(&file).unwrap());
-        let new = keyring.outgoing_key();
+        let new = keyring.outgoing_keys().0;
         assert_ne!(new.secret, old.secret);
-        assert_eq!(keyring.fallback().unwrap().outgoing_key().secret, old.secret);
+        assert_eq!(keyring.outgoing_keys().1[0].secret, old.secret);
         assert_eq!(keyring.incoming_keys(KeyKind::Cluster).len(), 2);
         assert!(!old.revoked.is_cancelled());
 
@@ -257,8 +280,32 @@ mod tests {
         assert_eq!(keyring.secret(), Some(new.secret));
         assert_eq!(keyring.incoming_keys(KeyKind::Cluster).len(), 1);
         assert!(
-            keyring.incoming_keys(KeyKind::WellKnown).is_empty() && keyring.fallback().is_none()
+            keyring.incoming_keys(KeyKind::WellKnown).is_empty()
+                && keyring.outgoing_keys().1.is_empty()
         );
+    }
+
+    #[test]
+    fn copy_of_a_generated_secret_has_both_meanings_until_it_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let (member, file) = generated(dir.path());
+        let generated = member.secret().unwrap();
+        let as_in_0_6_0 = ClusterSecret::from_bytes(fs::read(&file).unwrap().trim_ascii()).unwrap();
+        let keyring = Keyring::from_file(&SecretFile::read(&file).unwrap());
+        assert_eq!(keyring.secrets(), [as_in_0_6_0.clone(), generated.clone()]);
+        let keys = keyring.incoming_keys(KeyKind::Cluster);
+
+        keyring.prefer(&generated);
+        assert!(!keyring.reload(&file).unwrap());
+        assert_eq!(keyring.secret(), Some(generated.clone()));
+        assert_eq!(keyring.secrets(), [generated, as_in_0_6_0]);
+
+        fs::write(new_secret_file(&file), NEW).unwrap();
+        keyring.reload(&file).unwrap();
+        fs::rename(new_secret_file(&file), &file).unwrap();
+        assert!(keyring.reload(&file).unwrap());
+        assert_eq!((keys.len(), keyring.secrets().len()), (2, 1));
+        assert!(keys.iter().all(|key| key.revoked.is_cancelled()));
     }
 
     #[test]
@@ -267,7 +314,7 @@ mod tests {
         let (keyring, file) = generated(dir.path());
         fs::write(new_secret_file(&file), NEW).unwrap();
         keyring.reload(&file).unwrap();
-        let new = keyring.outgoing_key();
+        let new = keyring.outgoing_keys().0;
         fs::remove_file(new_secret_file(&file)).unwrap();
         keyring.reload(&file).unwrap();
         assert!(new.revoked.is_cancelled() && keyring.new_secret().is_none());
@@ -277,7 +324,7 @@ mod tests {
     fn mistakes_leave_the_secret_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let (keyring, file) = generated(dir.path());
-        let old = keyring.outgoing_key();
+        let old = keyring.outgoing_keys().0;
         fs::write(&file, NEW).unwrap();
         assert!(keyring.reload(&file).unwrap_err().to_string().contains("cluster.secret.new"));
         fs::write(new_secret_file(&file), "short").unwrap();

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 pub use invitation::{Invitation, InvitationId, InvitationTerms};
 pub use keyring::{HandshakeKey, KeyKind, Keyring};
 pub use roots::RootCerts;
-pub use secret::{ClusterSecret, SecretText};
+pub use secret::{ClusterSecret, SecretFile, SecretText};
 pub use tls::{Tls, TlsFiles};
 
 /// How a node authenticates its peers. Cheap to clone.

@@ -52,16 +52,30 @@ impl PartialEq for ClusterSecret {
     }
 }
 
-impl ClusterSecret {
-    /// Reads the secret from `file`, trimming whitespace. Also returns warnings if the secret is
-    /// short, or if other users can read the file.
+/// What `--cluster-secret-file` names: an operator's own secret, or a copy of a `cluster.secret`.
+///
+/// Such a copy has two meanings. The members from which it was copied use the secret in it. But
+/// version 0.6.0 took the whole file for the secret, and clusters were founded that way. The file
+/// does not tell which cluster it is for, so a node accepts both: see [`super::Keyring::prefer`].
+#[derive(Debug, Clone)]
+pub struct SecretFile {
+    /// The key of the whole content, without the whitespace around it.
+    pub whole: ClusterSecret,
+    /// The generated secret in it, if the file has the format of `cluster.secret`.
+    pub generated: Option<ClusterSecret>,
+    /// The secret is short, or other users can read the file.
+    pub warnings: Vec<String>,
+}
+
+impl SecretFile {
+    /// Reads `file` once, so it may be a pipe.
     ///
     /// # Errors
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read(file: &Path) -> Result<(Self, Vec<String>), CredentialError> {
+    pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        let secret = Self::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
-            let length = bytes.trim_ascii().len();
+        let length = bytes.trim_ascii().len();
+        let whole = ClusterSecret::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
             let cause = format!(
                 "a cluster secret of {length} bytes can be guessed; use {SECRET_BYTES_MIN} or \
                  more: head -c 32 /dev/urandom | base64 > {}",
@@ -69,8 +83,10 @@ impl ClusterSecret {
             );
             CredentialError::unusable(file, cause)
         })?;
+        let text = SecretText::from_file(&bytes);
+        let generated = text.and_then(|text| ClusterSecret::from_bytes(text.0.as_bytes()));
         let mut warnings = Vec::from_iter(super::permission_warning(file));
-        if bytes.trim_ascii().len() < LINE_BYTES_MIN {
+        if length < LINE_BYTES_MIN {
             warnings.push(format!(
                 "the cluster secret in {} is short, and whoever sees one handshake can test guesses \
                  offline. Replace it on all nodes with the output of `openssl rand -hex 32`; see \
@@ -78,9 +94,21 @@ impl ClusterSecret {
                 file.display()
             ));
         }
-        Ok((secret, warnings))
+        Ok(Self { whole, generated, warnings })
     }
 
+    /// Returns each secret that the file can mean.
+    pub fn secrets(&self) -> impl Iterator<Item = &ClusterSecret> {
+        std::iter::once(&self.whole).chain(&self.generated)
+    }
+
+    /// Returns true if the file can mean `secret`.
+    pub fn has(&self, secret: &ClusterSecret) -> bool {
+        self.secrets().any(|own| own == secret)
+    }
+}
+
+impl ClusterSecret {
     /// Reads a secret that an operator wrote to replace another one. It must be one word, so that
     /// it cannot be confused with a generated `cluster.secret`, even with a corrupt one.
     ///
@@ -101,19 +129,17 @@ impl ClusterSecret {
         Err(CredentialError::unusable(file, cause))
     }
 
-    /// Reads the secret with this fingerprint from a file in either format: a node's checksummed
-    /// `cluster.secret`, or the plain text that `--cluster-secret-file` takes.
+    /// Reads the secret with this fingerprint from a [`SecretFile`].
     ///
     /// # Errors
     /// The file cannot be read, or does not have this secret.
     pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
-        // The file may be a pipe, which can be read only once.
-        let bytes = super::read(file)?;
-        let plain = Self::from_bytes(bytes.trim_ascii());
-        let text = SecretText::from_file(&bytes);
-        let generated = text.and_then(|text| Self::from_bytes(text.0.as_bytes()));
-        let matching =
-            generated.into_iter().chain(plain).find(|it| it.fingerprint() == fingerprint);
+        let matching = match SecretFile::read(file) {
+            Ok(read) => read.secrets().find(|it| it.fingerprint() == fingerprint).cloned(),
+            Err(error @ CredentialError::Unreadable { .. }) => return Err(error),
+            // The advice for a short file would overwrite it.
+            Err(_) => None,
+        };
         matching.ok_or_else(|| {
             let cause = format!("it is not the secret with the fingerprint {fingerprint}");
             CredentialError::unusable(file, cause)
@@ -334,7 +360,7 @@ mod tests {
         for (length, warnings) in [(LINE_BYTES_MIN - 1, 1), (LINE_BYTES_MIN, 0)] {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, "x".repeat(length) + "\n").unwrap();
-            assert_eq!(ClusterSecret::read(file.path()).unwrap().1.len(), warnings);
+            assert_eq!(SecretFile::read(file.path()).unwrap().warnings.len(), warnings);
         }
     }
 
@@ -348,7 +374,7 @@ mod tests {
             SecretText::generate().to_file(),
         ] {
             std::fs::write(&file, bytes).unwrap();
-            let secret = ClusterSecret::read(file.path()).unwrap().0;
+            let secret = SecretFile::read(file.path()).unwrap().whole;
             std::fs::write(&file, secret.to_text(file.path()).to_file()).unwrap();
             assert_eq!(ClusterSecret::read_line(file.path()).unwrap(), secret);
         }
@@ -403,7 +429,7 @@ mod tests {
         let generated = ClusterSecret::from_bytes(text.0.as_bytes()).unwrap().fingerprint();
         let mut bytes = text.to_file();
         std::fs::write(&file, &bytes).unwrap();
-        let plain = ClusterSecret::read(&file).unwrap().0.fingerprint();
+        let plain = SecretFile::read(&file).unwrap().whole.fingerprint();
         assert!(plain != generated && ClusterSecret::read_matching(&file, &plain).is_ok());
         // Corrupt one copy of the secret, and then the other.
         for (at, is_readable) in [(0, true), (SECTOR_BYTES, false)] {

@@ -18,7 +18,7 @@ use stegcluster_api::limits::PEER_SILENCE_MAX;
 
 use super::dns::{self, DnsError};
 use super::handshake;
-use super::noise::HandshakeError;
+use super::noise::{self, HandshakeError};
 use super::{TcpStream, TrafficClass};
 use crate::auth::PeerAuth;
 use crate::clock;
@@ -153,17 +153,7 @@ pub async fn http(
     auth: &PeerAuth,
     on_reset: impl FnOnce() + Send + 'static,
 ) -> Result<Connection, DialError> {
-    // While the secret is being replaced, the peer may know only the old one.
-    let fallback = match auth {
-        PeerAuth::Secret(keyring) => keyring.fallback().map(PeerAuth::Secret),
-        PeerAuth::Open => None,
-    };
-    let (stream, remote) = match (authenticate(addr, class, timeout, auth).await, fallback) {
-        (Err(DialError::Untrusted(_)), Some(fallback)) => {
-            authenticate(addr, class, timeout, &fallback).await?
-        }
-        (result, _) => result?,
-    };
+    let (stream, remote) = authenticate(addr, class, timeout, auth).await?;
     let (sender, connection) = handshake(TokioIo::new(stream))
         .await
         .map_err(|error| DialError::Other(io::Error::other(error)))?;
@@ -184,14 +174,39 @@ pub fn is_reset(error: &hyper::Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionReset)
 }
 
+/// Connects to `addr`, and runs the handshake. Tries each key in turn, because the peer may know only
+/// one of them, for example while the secret is being replaced.
 async fn authenticate(
     addr: &str,
     class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
 ) -> Result<(handshake::Stream, SocketAddr), DialError> {
-    let (stream, remote) = connect(addr, class, timeout).await?;
-    super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
-    let result = tokio::time::timeout(timeout, handshake::connect(stream, auth)).await;
-    Ok((result.map_err(|_| DialError::Timeout(timeout))??, remote))
+    let open = async || {
+        let (stream, remote) = connect(addr, class, timeout).await?;
+        super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
+        Ok::<_, DialError>((stream, remote))
+    };
+    let PeerAuth::Secret(keyring) = auth else {
+        let (stream, remote) = open().await?;
+        return Ok((Box::new(stream), remote));
+    };
+    let (mut key, fallbacks) = keyring.outgoing_keys();
+    let mut fallbacks = fallbacks.into_iter();
+    let mut was_rejected = false;
+    loop {
+        let (stream, remote) = open().await?;
+        let result = tokio::time::timeout(timeout, noise::connect(stream, keyring, key.clone()));
+        match (result.await.map_err(|_| DialError::Timeout(timeout))?, fallbacks.next()) {
+            (Ok(stream), _) => {
+                if was_rejected {
+                    keyring.prefer(&key.secret);
+                }
+                return Ok((Box::new(stream), remote));
+            }
+            (Err(HandshakeError::Rejected(_)), Some(fallback)) => key = fallback,
+            (Err(error), _) => return Err(error.into()),
+        }
+        was_rejected = true;
+    }
 }

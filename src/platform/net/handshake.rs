@@ -1,5 +1,5 @@
 //! Transport security between a socket and HTTP: TLS for clients, and Noise for peers. Begin with
-//! `accept` and `connect`.
+//! `accept`. `dial` has the client's side.
 
 use std::io;
 
@@ -48,17 +48,6 @@ impl PortSecurity {
 
 /// The first byte of every TLS connection: a handshake record (RFC 8446 section 5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
-
-/// Runs the handshake of a connection to a peer.
-///
-/// # Errors
-/// See [`HandshakeError`].
-pub(super) async fn connect(stream: TcpStream, auth: &PeerAuth) -> Result<Stream> {
-    Ok(match auth {
-        PeerAuth::Open => Box::new(stream),
-        PeerAuth::Secret(keyring) => Box::new(noise::connect(stream, keyring).await?),
-    })
-}
 
 /// Runs the server side of the handshake.
 ///

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use super::revocable::RevocableStream;
 use super::{TcpStream, reset_on_close};
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
-use crate::auth::{InvitationId, KeyKind, Keyring};
+use crate::auth::{HandshakeKey, InvitationId, KeyKind, Keyring};
 
 pub(super) type Result<T> = std::result::Result<T, HandshakeError>;
 
@@ -57,9 +57,12 @@ const CIPHERTEXT_MAX: usize = PLAINTEXT_MAX + NoiseCipher::TAG_BYTES;
 const LENGTH_BYTES: usize = 2;
 const FRAME_MAX: usize = LENGTH_BYTES + CIPHERTEXT_MAX;
 
-/// Runs the client side of the handshake.
-pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<NoiseStream> {
-    let key = keyring.outgoing_key();
+/// Runs the client side of the handshake, with this `key` of `keyring`.
+pub(super) async fn connect(
+    mut stream: TcpStream,
+    keyring: &Keyring,
+    key: HandshakeKey,
+) -> Result<NoiseStream> {
     let mut handshake = key.secret.handshake(true);
     match key.kind {
         KeyKind::Cluster => stream.write_u8(HELLO).await?,
@@ -331,8 +334,11 @@ mod tests {
     async fn pair_with(secret: Keyring) -> (NoiseStream, NoiseStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let dialling =
-            async { connect(TcpStream::connect(addr).await.unwrap(), &secret).await.unwrap() };
+        let dialling = async {
+            connect(TcpStream::connect(addr).await.unwrap(), &secret, secret.outgoing_keys().0)
+                .await
+                .unwrap()
+        };
         let accepting =
             async { accept(listener.accept().await.unwrap().0, &secret).await.unwrap().0 };
         tokio::join!(dialling, accepting)

@@ -12,7 +12,7 @@ use stegcluster_config::stored::{Damage, NodeData, Stored};
 use stegcluster_config::{ServeConfig, Start, local_node};
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::auth::{
-    ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
+    ClusterSecret, CredentialError, Keyring, PeerAuth, SecretFile, SecretText, Tls,
 };
 
 /// How often to check whether the certificate or the secret has changed. The files are small, and
@@ -72,18 +72,16 @@ impl NodeCredentials {
         let mut secret_warnings = Vec::new();
         let secret = match &config.settings.secret_file {
             Some(file) => {
-                let (secret, warnings) = ClusterSecret::read(file)?;
-                secret_warnings = warnings;
+                let read = SecretFile::read(file)?;
+                secret_warnings.clone_from(&read.warnings);
                 let old = config.data_dir.join(SECRET_FILE);
-                if old.exists()
-                    && ClusterSecret::read_matching(&old, &secret.fingerprint()).is_err()
-                {
+                if SecretFile::read(&old).is_ok_and(|old| !old.secrets().any(|it| read.has(it))) {
                     tracing::info!(
                         "{} is no longer in use; keep it for the backups that were made with it",
                         old.display()
                     );
                 }
-                Keyring::configured(secret)
+                Keyring::from_file(&read)
             }
             None => generated_secret(config)?,
         };
@@ -143,7 +141,7 @@ impl NodeCredentials {
         let file = replica.config.secret_file();
         let reload = move || {
             if this.secret.reload(&file)? {
-                let warnings = ClusterSecret::read(&file).map(|(_, warnings)| warnings);
+                let warnings = SecretFile::read(&file).map(|read| read.warnings);
                 *this.secret_warnings.write() = warnings.unwrap_or_default();
                 tracing::info!("replaced the cluster's secret; the old one no longer gives access");
             }
@@ -189,7 +187,7 @@ mod tests {
         let uses_public_key = || {
             let credentials = NodeCredentials::read(&config).unwrap();
             match credentials.check(&config, &inspect(dir.path())) {
-                Ok(()) => Some(credentials.secret.outgoing_key().kind == KeyKind::WellKnown),
+                Ok(()) => Some(credentials.secret.outgoing_keys().0.kind == KeyKind::WellKnown),
                 Err(DataDirError::NoSecret { .. }) => None,
                 Err(error) => panic!("{error}"),
             }

@@ -75,7 +75,8 @@ impl Service {
         let mut keys = Vec::new();
         if !request.sealed.is_empty() {
             let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, &secret);
-            keys = self.deps().secret.secret().and_then(open).ok_or(ServiceError::WrongSecret)?;
+            let secrets = self.deps().secret.secrets();
+            keys = secrets.into_iter().find_map(open).ok_or(ServiceError::WrongSecret)?;
         }
         for key in &request.plain {
             keys.push(WatermarkKey::try_from(key.clone())?);

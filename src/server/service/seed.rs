@@ -90,8 +90,7 @@ impl Service {
         let likely = earlier.iter().take(EARLIER_KEYS_MAX).chain(later.last());
         let seeds = likely.map(|key| Seed::derive(key.as_bytes(), embed));
         // While the secret is being replaced, the record's node may have switched already.
-        let keyring = &self.deps().secret;
-        let secrets = [keyring.secret(), keyring.new_secret()].into_iter().flatten();
+        let secrets = self.deps().secret.secrets().into_iter();
         Ok(seeds.chain(secrets.map(|secret| Seed::from_secret(&secret, embed))).collect())
     }
 

@@ -39,7 +39,7 @@ fn node_serves_while_its_log_overflows_and_the_log_resumes() {
     cluster.start_with_output(0, &output);
     cluster.wait_healthy();
     let client = &cluster.nodes[0].client;
-    // Each request logs a line with its path.
+    // Each request logs a line with its route.
     let get = |path| assert_eq!(client.get(path).unwrap().status, 200);
     (0..LOG_LINES_MAX).for_each(|_| get("/healthz"));
     get("/readyz");
@@ -48,7 +48,7 @@ fn node_serves_while_its_log_overflows_and_the_log_resumes() {
     reader.set_read_timeout(Some(TIMEOUT)).unwrap();
     let log = std::thread::spawn(move || {
         let lines = BufReader::new(reader).lines().map(Result::unwrap);
-        lines.take_while(|line| !line.contains("/leaderz")).collect::<String>()
+        lines.take_while(|line| !line.contains("leaderz")).collect::<String>()
     });
     // This request's line is lost too, until the queue has room again.
     cluster.wait("the log resumes", |_| {
@@ -56,7 +56,7 @@ fn node_serves_while_its_log_overflows_and_the_log_resumes() {
         log.is_finished().then_some(())
     });
     let log = log.join().unwrap();
-    assert!(log.contains("/healthz") && !log.contains("/readyz"), "the log did not overflow");
+    assert!(log.contains("healthz") && !log.contains("readyz"), "the log did not overflow");
 }
 
 #[test]

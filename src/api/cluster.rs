@@ -429,18 +429,21 @@ impl ClusterStatus {
 
     /// Returns true if so many voters have lost their data that the others are no majority.
     pub fn needs_recovery(&self) -> bool {
-        let voters = || self.nodes.iter().filter(|node| node.voter);
-        let intact = voters().filter(|node| !self.lost_data.contains(&node.id)).count();
-        !self.lost_data.is_empty() && intact < majority(voters().count())
+        let voters = self.voters_or_all();
+        let intact = voters.iter().filter(|node| !self.lost_data.contains(&node.id)).count();
+        !self.lost_data.is_empty() && intact < majority(voters.len())
+    }
+
+    /// Returns the voters. While the responding node knows none, returns the configured nodes.
+    fn voters_or_all(&self) -> Vec<&NodeStatus> {
+        let voters: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.voter).collect();
+        if voters.is_empty() { self.nodes.iter().collect() } else { voters }
     }
 
     /// Counts the voters that the responding node reaches, itself included. While that node knows
     /// no voters, this counts the configured nodes.
     pub fn quorum_count(&self) -> QuorumCount {
-        let mut nodes: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.voter).collect();
-        if nodes.is_empty() {
-            nodes = self.nodes.iter().collect();
-        }
+        let nodes = self.voters_or_all();
         QuorumCount {
             responding: nodes.iter().filter(|node| node.responds).count(),
             nodes: nodes.len(),

@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod admin;
+pub mod advice;
 pub mod cluster;
 pub mod codec;
 pub mod erasure;
@@ -44,4 +45,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, humantime::DurationError> 
         return Err(humantime::DurationError::NumberOverflow);
     }
     humantime::parse_duration(text)
+}
+
+/// Returns `text` as one word for a POSIX shell, with quotes only if it needs them.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use crate::advice::{NodeRef, Runner, Step};
 use crate::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, majority};
 use crate::ident::{NodeName, counted};
 
@@ -28,49 +29,43 @@ pub fn has_leftover_cluster(status: &ClusterStatus) -> bool {
     !status.quorum && !is_loopback(own) && others.peek().is_some() && others.all(is_loopback)
 }
 
-/// What to do about a data directory for which [`has_leftover_cluster`] is true.
-pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, stop the node, and set its data aside with \
-    `stegcluster start-over --data-dir DIR`";
-
-/// How a member comes back after its data became unusable.
-pub const REJOIN_ADVICE: &str = "move the data directory away. A node with a secret \
-    file then rejoins when it starts. Start any other node with the line that `stegcluster members invite \
-    NAME` prints on a member for its name";
-
-/// Returns how the node `name` gets a credential.
-pub fn invite_advice(name: &str) -> String {
-    format!("run `stegcluster members invite {name}` on a member, and paste the line here")
+/// Returns what to do about the data of `node`, for which [`has_leftover_cluster`] is true.
+pub fn leftover_advice(node: NodeRef) -> String {
+    format!("to begin a new cluster, {}", Step::SetAside(node))
 }
 
 /// What is wrong with the data of a node that would lead alone, beside its own cluster.
 pub const OUTDATED: &str = "is an older copy, from before the other members joined";
 
-/// Returns what to do if the data of `name` is [`OUTDATED`]. `dir` is quoted for a shell.
-pub fn outdated_advice(name: &str, dir: &str) -> String {
+/// Returns what to do if the data of `node` is [`OUTDATED`].
+pub fn outdated_advice(node: NodeRef, runner: Runner) -> String {
+    let invite = Step::Invite(node.name.clone()).describe(runner);
     format!(
         "If you have marked images with this copy, or the others are lost, first see \"A node with old \
-         data\" in operate.md. To rejoin, run `stegcluster start-over --data-dir {dir}`. Then {}",
-        invite_advice(name)
+         data\" in operate.md. To rejoin, {}. Then {invite}",
+        Step::SetAside(node).describe(runner)
     )
 }
 
-/// Returns what to do if the node that sent `status` has no quorum, although it reaches a healthy
+/// Returns true if the node that sent `status` has no quorum, although it reaches a healthy
 /// majority.
-pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
-    let own = status.own()?;
+pub fn is_unreached_by_majority(status: &ClusterStatus) -> bool {
+    let Some(own) = status.own() else { return false };
     let voters = status.nodes.iter().filter(|node| node.voter);
     let others = voters.clone().filter(|node| node.id != own.id && node.responds);
     let working = others.filter(|node| node.healthy && node.mode == NodeMode::Normal).count();
     let is_sound = own.faults.is_empty()
         && matches!(own.condition, None | Some(NodeCondition::Healthy | NodeCondition::NoQuorum));
-    if status.quorum || !is_sound || working < majority(voters.count()) {
-        return None;
-    }
-    Some(format!(
+    !status.quorum && is_sound && working >= majority(voters.count())
+}
+
+/// Returns what to do about `own`, for whose status [`is_unreached_by_majority`] is true.
+pub fn unreached_advice(own: &NodeStatus) -> String {
+    format!(
         "the other members work, but do not reach {}. If this lasts, let TCP port {} through the \
          firewall of its machine; {MTU_ADVICE}",
         own.id, own.raft_port
-    ))
+    )
 }
 
 /// Follows the advice to open a port. A link that drops large packets looks like a firewall.

@@ -9,13 +9,13 @@ use serde::Serialize;
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
+use stegcluster_api::shell_word;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::{self, DrillPlan, FaultKind, IterationOutcome, Recovery};
 use stegcluster_ops::measurement::Measurement;
-use stegcluster_platform::executable::shell_word;
 
 use crate::exit;
 use crate::flags::duration;

@@ -228,6 +228,7 @@ impl Command {
         if matches!(self, Self::Serve(_)) {
             return self.dispatch();
         }
+        stegcluster_config::runner_of_this_machine().adopt();
         interrupt::install()?;
         let is_drill = matches!(self, Self::FailoverDrill(_));
         Ok(match self.dispatch() {

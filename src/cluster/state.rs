@@ -9,9 +9,14 @@
 //!  any state    ───▶ Failed: its disk has failed, or its files are missing.
 //! ```
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::machine::OUTDATED;
+use stegcluster_platform::observe::warnings::Warnings;
 use tokio::sync::watch;
 
 use crate::view::{RaftConfig, VOTERS_MAX};
@@ -39,20 +44,54 @@ pub enum NodeState {
     Failed(NodeCondition),
 }
 
-/// The subject of [`refusal_warning`] among a node's warnings.
-pub const REFUSED: &str = "refused";
+/// The subject of the warning of a [`PeerRefusal`].
+pub const REFUSED_WARNING: &str = "refused";
 
-/// Returns the warning of a node that another one refuses: that has another cluster, cluster name
-/// or secret, or does not admit it. It may be a peer, or a stranger who now has a peer's address.
-pub fn refusal_warning(cause: impl std::fmt::Display) -> String {
-    format!("another node refuses this one: {cause}")
+/// Whether another node refuses this one, because it has another cluster, cluster name or secret, or
+/// does not admit it. It may be a peer, or a stranger who now has a peer's address. Clones share
+/// their state.
+#[derive(Debug, Clone)]
+pub struct PeerRefusal {
+    is_refused: Arc<AtomicBool>,
+    own_name: NodeName,
+    warnings: Warnings,
+}
+
+impl PeerRefusal {
+    /// Returns the state of the node `own_name`, which nobody refuses yet. Each refusal will also be
+    /// one of its `warnings`.
+    pub fn new(own_name: NodeName, warnings: Warnings) -> Self {
+        Self { is_refused: Arc::default(), own_name, warnings }
+    }
+
+    /// Records that a node refuses this one, for this `cause`.
+    pub fn set(&self, cause: impl std::fmt::Display) {
+        let warning = format!(
+            "another node refuses this one: {cause}. If you correct a setting or the secret file of \
+             this node, then {}",
+            Step::Restart(NodeRef::named(&self.own_name))
+        );
+        self.warnings.set(REFUSED_WARNING, warning);
+        self.is_refused.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that no node is known to refuse this one.
+    pub fn clear(&self) {
+        self.is_refused.store(false, Ordering::Relaxed);
+        self.warnings.clear(REFUSED_WARNING);
+    }
+
+    /// Returns true from [`Self::set`] until [`Self::clear`].
+    pub fn is_set(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed)
+    }
 }
 
 /// Why a node must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Dismissal {
-    #[error("this node was removed from its cluster (stegcluster members remove)")]
+    #[error("this node was removed from its cluster")]
     Removed,
     #[error("this node was replaced: another machine or data directory has joined under its name")]
     Replaced,

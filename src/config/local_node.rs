@@ -19,6 +19,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
+use stegcluster_api::advice::PACKAGE_HOME;
 use stegcluster_api::ident::ClusterUuid;
 use stegcluster_platform::auth::access::local_token;
 use stegcluster_platform::auth::tls::read_certificate;
@@ -35,8 +36,6 @@ use crate::user_dirs::{RememberedMembership, UserDirs};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
-/// The package's service user owns this directory, which only root can create.
-const SERVICE_DIR: &str = "/var/lib/stegcluster";
 const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
@@ -141,7 +140,8 @@ impl SocketNamespace {
 
     /// Returns true if the node at the other end of `stream` counts as this user's own.
     fn is_trusted(&self, stream: &UnixStream) -> bool {
-        let is_service = |uid| fs::metadata(SERVICE_DIR).is_ok_and(|dir| dir.uid() == uid);
+        // The package's user owns its home directory, which only root can create.
+        let is_service = |uid| fs::metadata(PACKAGE_HOME).is_ok_and(|dir| dir.uid() == uid);
         self.is_admin(stream) || stream.peer_cred().is_ok_and(|peer| is_service(peer.uid()))
     }
 }

@@ -1,98 +1,100 @@
 //! Why `serve` does not start, and how the user gets back to an existing node.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{OUTDATED, invite_advice, outdated_advice};
-use stegcluster_platform::executable::shell_word;
+use stegcluster_api::machine::{OUTDATED, outdated_advice};
+use stegcluster_api::shell_word;
 
 use crate::error::{ConfigError, Mismatch};
 use crate::layer::Layer;
+use crate::package::Package;
 use crate::stored::Stored;
 use crate::survey::UserNodes;
-
-/// What to do if a command under `sudo` finds no node.
-pub const SUDO_ADVICE: &str = "Leave out sudo, which hides the nodes in your own home directory";
-
-/// A member that a message names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredMember {
-    /// `None` if no file tells it.
-    name: Option<NodeName>,
-    dir: PathBuf,
-}
-
-impl From<&Stored> for StoredMember {
-    fn from(stored: &Stored) -> Self {
-        Self { name: stored.name().cloned(), dir: stored.dir.clone() }
-    }
-}
-
-impl StoredMember {
-    fn name(&self) -> &str {
-        self.name.as_ref().map_or("NAME", NodeName::as_str)
-    }
-
-    fn data_dir_flag(&self) -> String {
-        format!(" --data-dir {}", shell_word(&self.dir.to_string_lossy()))
-    }
-}
 
 /// How the user gets back to a node that has run on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WayBack {
-    /// These members are in the default directories.
-    StartDefault(Vec<StoredMember>),
-    /// The member that ran last is in another directory.
-    StartElsewhere(StoredMember),
+    /// Start these members of the user. Only one that is in no default directory has a `dir`.
+    Start(Vec<NodeRef>),
+    /// Start the service of this package.
+    StartService(Package),
     /// The data of this member is gone.
     Invite(NodeName),
-    /// The command runs under `sudo`.
-    LeaveOutSudo,
+    /// The command runs under `sudo`. The package, if it is installed, has no node that is known.
+    LeaveOutSudo(Option<Package>),
 }
 
 impl WayBack {
-    /// Returns the way back to the nodes of `user`, or `None` if none is known.
-    pub fn find(user: &UserNodes) -> Option<Self> {
+    /// Returns the way back to the nodes of `user`, or else to those of the `package`. It prefers
+    /// the `wanted` node. Returns `None` if no node is known.
+    pub fn find(
+        user: &UserNodes,
+        wanted: Option<&NodeName>,
+        package: Option<&Package>,
+    ) -> Option<Self> {
         let members = user.members();
-        let mut stored = user.remembered.iter().map(|(_, stored)| stored);
-        match stored.find(|stored| stored.has_member()) {
-            Some(latest) if members.iter().all(|member| member.dir != latest.dir) => {
-                Some(Self::StartElsewhere(latest.into()))
+        let remembered = user.remembered.iter().map(|(_, stored)| stored);
+        let remembered = remembered.filter(|stored| stored.has_member());
+        let latest = remembered.min_by_key(|stored| stored.name() != wanted);
+        if let Some(latest) = latest
+            && members.iter().all(|member| member.dir != latest.dir)
+        {
+            return Some(Self::Start(vec![latest.node_ref()]));
+        }
+        if !members.is_empty() {
+            return Some(Self::Start(members.into_iter().map(Stored::node_ref_by_name).collect()));
+        }
+        let lost = user.remembered.iter().find(|(node, _)| node.has_network_peers());
+        let lost = lost.and_then(|(node, _)| node.membership.as_ref());
+        match (package, lost) {
+            (Some(package), _) if lost.is_none() || !package.nodes.is_empty() => {
+                Some(Self::StartService(package.clone()))
             }
-            _ if members.is_empty() => {
-                let (lost, _) =
-                    user.remembered.iter().find(|(node, _)| node.has_network_peers())?;
-                Some(Self::Invite(lost.membership.as_ref()?.id.clone()))
-            }
-            _ => Some(Self::StartDefault(members.into_iter().map_into().collect())),
+            (_, lost) => Some(Self::Invite(lost?.id.clone())),
         }
     }
-}
 
-impl fmt::Display for WayBack {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&match self {
-            Self::StartElsewhere(member) => format!(
-                "To start {}, run `stegcluster serve{}`",
-                member.name(),
-                member.data_dir_flag()
-            ),
+    /// Returns the advice, without its last full stop.
+    pub fn describe(&self, runner: Runner) -> String {
+        match self {
+            Self::Start(nodes) => match &nodes[..] {
+                [only] => {
+                    let start = Step::StartHere(only.clone());
+                    format!("To start {}, {}", only.name(), start.describe(runner))
+                }
+                _ => {
+                    let start = Step::StartOnOneMachine(nodes.clone());
+                    format!("To start your nodes, {}", start.describe(runner))
+                }
+            },
+            Self::StartService(package) => {
+                let nodes = package.nodes_or_unknown();
+                let invite = Step::InviteBack(nodes[0].clone()).describe(Runner::Systemd);
+                let start = Step::StartOnOneMachine(nodes).describe(Runner::Systemd);
+                if package.may_begin_ledger {
+                    format!(
+                        "If this machine was a member of a cluster and has lost its data, {invite}. \
+                         In any other case, {start}"
+                    )
+                } else {
+                    format!("To start the service of the installed package, {start}")
+                }
+            }
             Self::Invite(name) => format!(
                 "The data of {name} is gone; to bring it back, {}",
-                invite_advice(name.as_str())
+                Step::Invite(Some(name.clone())).describe(runner)
             ),
-            Self::StartDefault(members) => match &members[..] {
-                [only] => format!("To start {}, run `stegcluster serve`", only.name()),
-                several => format!(
-                    "To start your nodes, run `stegcluster serve --id NAME` for each of {}",
-                    several.iter().map(StoredMember::name).join(", ")
-                ),
-            },
-            Self::LeaveOutSudo => SUDO_ADVICE.to_owned(),
-        })
+            Self::LeaveOutSudo(None) => {
+                "Leave out sudo, which hides the nodes in your own home directory".to_owned()
+            }
+            Self::LeaveOutSudo(Some(package)) => format!(
+                "{}. For a node in your own home directory, leave out sudo",
+                Self::StartService(package.clone()).describe(runner)
+            ),
+        }
     }
 }
 
@@ -101,57 +103,30 @@ impl fmt::Display for WayBack {
 pub(super) enum Refusal {
     /// The settings contradict each other.
     Settings(Mismatch),
+    /// There is no home directory, and no `data_dir`.
     NoHome,
     /// There is no member, and no flag says how to become one.
-    NoNode {
-        dir: PathBuf,
-        is_default: bool,
-        way_back: Option<WayBack>,
-    },
+    NoNode { node: NodeRef, is_default: bool, way_back: Option<WayBack> },
     /// A new node has `--join`, but neither an invitation nor the secret.
-    NoCredential {
-        id: Option<NodeName>,
-        dir: PathBuf,
-    },
+    NoCredential { id: Option<NodeName>, dir: PathBuf },
     /// `--init` would begin a ledger beside that of `other`.
-    SecondLedger {
-        id: NodeName,
-        other: StoredMember,
-    },
+    SecondLedger { id: NodeName, other: NodeRef },
     /// The user has these members, and the flags mean none of them.
-    OtherNodes {
-        members: Vec<StoredMember>,
-    },
-    /// A node that has always been alone gets the addresses of other nodes.
-    SingleNode {
-        member: StoredMember,
-        is_dir_given: bool,
-    },
+    OtherNodes { members: Vec<NodeRef> },
+    /// A node that has always been alone gets the addresses of other nodes, and no secret for them.
+    SingleNode { member: NodeRef },
     /// The invitation or the node list is for another cluster than that of `member`.
-    OtherCluster {
-        member: StoredMember,
-        is_dir_given: bool,
-    },
-    BrokenLink {
-        dir: PathBuf,
-        target: PathBuf,
-    },
-    UnknownRestrictions {
-        cause: String,
-    },
-    PeersNotSaved {
-        id: NodeName,
-        dir: PathBuf,
-    },
-    Copy {
-        id: NodeName,
-        dir: PathBuf,
-        original: PathBuf,
-    },
-    Outdated {
-        id: NodeName,
-        dir: PathBuf,
-    },
+    OtherCluster { member: NodeRef },
+    /// The data directory is a link to a place that is gone.
+    BrokenLink { dir: PathBuf, target: PathBuf },
+    /// The saved settings are corrupt.
+    UnknownRestrictions { cause: String },
+    /// The member has peers, but does not know where they are.
+    PeersNotSaved { id: NodeName, dir: PathBuf },
+    /// The data directory is a copy of one that still exists.
+    Copy { id: NodeName, dir: PathBuf, original: PathBuf },
+    /// The data is from before the other members joined.
+    Outdated { id: NodeName, dir: PathBuf },
 }
 
 impl From<Mismatch> for Refusal {
@@ -162,70 +137,57 @@ impl From<Mismatch> for Refusal {
 
 impl Refusal {
     /// Words this refusal. `layer` tells where each setting comes from.
-    pub fn into_error(self, layer: &Layer) -> ConfigError {
+    pub fn into_error(self, layer: &Layer, runner: Runner) -> ConfigError {
         use ConfigError::{DataDir, Refused};
-        let flag = |member: &StoredMember, is_dir_given| match is_dir_given {
-            true => member.data_dir_flag(),
-            false => String::new(),
-        };
+        let word = |step: Step| step.describe(runner);
         match self {
             Self::Settings(mismatch) => layer.locate(mismatch),
             Self::NoHome => ConfigError::NoHome,
-            Self::NoNode { dir, is_default, way_back } => {
-                let advice = way_back.map(|way| way.to_string()).unwrap_or_else(|| {
-                    "If its cluster has not formed yet, repeat your line with --peers; a former \
-                     member needs a line from `stegcluster members invite NAME`"
-                        .to_owned()
-                });
-                let flag = if is_default { "" } else { ", with the same --data-dir" };
-                Refused(format!(
-                    "{} has no node. {advice}. To begin, run one of these{flag}:\n  \
-                     stegcluster serve --local 3   # a trial with three nodes on this machine\n  \
-                     stegcluster serve --init      # a single node with a new ledger\n  \
-                     stegcluster serve --id n1 --peers n1=HOST,n2=HOST,n3=HOST   # on each machine, with its own --id",
-                    dir.display()
-                ))
+            Self::NoNode { node, is_default, way_back } => {
+                Refused(no_node(&node, is_default, way_back, runner))
             }
             Self::NoCredential { id, dir } => {
                 let cause = format!(
-                    "{} is not the data directory of a member; check --id and --data-dir. For a new node, {}",
+                    "{} is not the data directory of a member; check --id and --data-dir. For a new \
+                     node, {}",
                     shell_word(&dir.to_string_lossy()),
-                    invite_advice(id.as_ref().map_or("NAME", NodeName::as_str))
+                    word(Step::Invite(id))
                 );
                 layer.locate(Mismatch::new(&["join"], cause))
             }
             Self::SecondLedger { id, other } => Refused(format!(
-                "{} already has a ledger in {}, so {id} begins no second one beside it. Start that \
-                 node, or give the new one another data_dir",
-                other.name(),
-                other.dir.display(),
+                "{name} already has a ledger in {}, so {id} does not begin another one there. To start \
+                 {name}, {}. For a separate ledger, give {id} another data_dir",
+                other.dir.clone().unwrap_or_default().display(),
+                word(Step::StartHere(other.clone())),
+                name = other.name(),
             )),
             Self::OtherNodes { members } => Refused(format!(
-                "this machine already has {}. {}. To give that cluster up instead, run `stegcluster \
-                 start-over`",
-                members.iter().map(StoredMember::name).join(", "),
-                WayBack::StartDefault(members.clone())
+                "this machine already has {}. {}. To give that cluster up instead, {}",
+                members.iter().map(NodeRef::name).join(", "),
+                WayBack::Start(members.clone()).describe(runner),
+                word(Step::SetAside(NodeRef::default()))
             )),
-            Self::SingleNode { member, is_dir_given } => Refused(format!(
-                "{name} is a single node with its own ledger, so it joins no other nodes. To keep that \
-                 ledger and add machines, run `stegcluster serve{flag} --listen 0.0.0.0`, and then \
-                 `stegcluster members invite`. To set it aside instead, run `stegcluster \
-                 start-over{flag}`, and repeat this command",
-                name = member.name(),
-                flag = flag(&member, is_dir_given)
+            Self::SingleNode { member } => Refused(format!(
+                "{} is a single node with its own ledger, so it joins no other nodes. To keep that \
+                 ledger and add machines, {}. To set it aside instead, {}. Then repeat this start",
+                member.name(),
+                word(Step::AddMachines(member.clone())),
+                word(Step::SetAside(member.clone()))
             )),
-            Self::OtherCluster { member, is_dir_given } => Refused(format!(
-                "{name} on this machine belongs to another cluster. To leave it, run `stegcluster \
-                 start-over{flag}`, which keeps the old data under another name, and repeat this \
-                 command. To stay in it, run `stegcluster serve --id {name}{flag}`",
-                name = member.name(),
-                flag = flag(&member, is_dir_given)
+            Self::OtherCluster { member } => Refused(format!(
+                "{} on this machine belongs to another cluster. To leave it, {}, which keeps the old \
+                 data under another name. Then repeat this start. To stay in that cluster, {}",
+                member.name(),
+                word(Step::SetAside(member.clone())),
+                word(Step::StartWithoutInvitation(member.clone()))
             )),
             Self::BrokenLink { dir, target } => DataDir(format!(
-                "this node's data was in {}, which is gone. Bring it back, or correct the link {}. To go \
-                 on without that ledger, see `stegcluster start-over --help`",
+                "this node's data was in {}, which is gone. Bring it back, or correct the link {}. \
+                 To go on without that ledger, {}",
                 target.display(),
-                dir.display()
+                dir.display(),
+                word(Step::SetAside(NodeRef::in_dir(&dir)))
             )),
             Self::UnknownRestrictions { cause } => DataDir(format!(
                 "{cause}, so this node's restrictions are unknown. Start once with \
@@ -238,15 +200,33 @@ impl Refusal {
                 dir.display(),
             )),
             Self::Copy { id, dir, original } => DataDir(format!(
-                "{} is a copy of {}. To run it as the member, add --join and the address of any member. \
-                 To run it alone, add --peers {id}=127.0.0.1",
+                "{} is a copy of {}. To run it as the member, add --join and the address of any \
+                 member. To run it alone, add --peers {id}=127.0.0.1",
                 dir.display(),
                 original.display(),
             )),
             Self::Outdated { id, dir } => {
-                let advice = outdated_advice(id.as_str(), &shell_word(&dir.to_string_lossy()));
-                Refused(format!("the data of {id} {OUTDATED}. {advice}"))
+                let node = NodeRef { name: Some(id.clone()), dir: Some(dir) };
+                Refused(format!("the data of {id} {OUTDATED}. {}", outdated_advice(node, runner)))
             }
         }
     }
+}
+
+/// Words [`Refusal::NoNode`]. The way to an existing cluster comes before those to a new one.
+fn no_node(node: &NodeRef, is_default: bool, way_back: Option<WayBack>, runner: Runner) -> String {
+    let advice = match way_back {
+        Some(way_back) => way_back.describe(runner),
+        None => format!(
+            "If this machine was a member of a cluster, {}. If its cluster has not formed yet, start \
+             it with the node list again",
+            Step::InviteBack(node.clone()).describe(runner)
+        ),
+    };
+    let place = if is_default || runner != Runner::Terminal { "" } else { " with this --data-dir" };
+    format!(
+        "{} has no node. {advice}. To begin a new cluster{place}, {}",
+        node.dir.clone().unwrap_or_default().display(),
+        Step::Begin.describe(runner)
+    )
 }

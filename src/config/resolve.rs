@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::{PACKAGE_CONFIG, Runner};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
@@ -17,12 +18,13 @@ use crate::join::NetworkSettings;
 use crate::layer::Layer;
 pub use crate::layer::RESTART_VARIABLE;
 use crate::nodes::{NodeList, can_bind, client_addresses};
-use crate::refusal::Refusal;
+use crate::package::runner_of_node;
 use crate::saved::flag;
 use crate::serve_config::ServeConfig;
 use crate::settings::{self, NodeSettings, Settings};
 use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
-use crate::survey::{Survey, members_at, with_id};
+use crate::stored::{members_at, with_id};
+use crate::survey::Survey;
 use crate::user_dirs::UserDirs;
 
 /// The cluster's name, unless the setting `cluster` gives one.
@@ -43,6 +45,10 @@ pub struct Layers {
     pub file: Layer,
     /// Where a node keeps its data by default.
     pub user_dirs: UserDirs,
+    /// How the node runs. It decides only the words of a refusal.
+    pub runner: Runner,
+    /// Where the package has its file, unless `file` is from there. Only advice uses it.
+    pub package_file: Option<PathBuf>,
 }
 
 /// A valid configuration, and where its values come from.
@@ -55,19 +61,16 @@ pub struct ResolvedConfig {
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
     /// See [`Self::check_start`].
-    refusal: Option<Refusal>,
+    refusal: Option<String>,
 }
 
 impl ResolvedConfig {
     /// Checks what only a start needs: a data directory with a member, or a way to become one.
     ///
     /// # Errors
-    /// [`ConfigError::NoHome`] or [`ConfigError::Refused`].
+    /// [`ConfigError::Refused`].
     pub fn check_start(&self) -> Result<()> {
-        match self.refusal.clone() {
-            Some(refusal) => Err(refusal.into_error(&self.values)),
-            None => Ok(()),
-        }
+        self.refusal.clone().map_or(Ok(()), |refusal| Err(ConfigError::Refused(refusal)))
     }
 
     /// Returns the restrictions that only the last start gave, each as a flag.
@@ -156,7 +159,10 @@ pub fn read_layers(
     let environment: Vec<_> = environment.into_iter().collect();
     let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
     let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
-    let file = match file.or(from_env) {
+    let path = file.or(from_env);
+    let runner = runner_of_node(path);
+    let package_file = (runner == Runner::Terminal).then(|| PACKAGE_CONFIG.into());
+    let file = match path {
         Some(path) => Layer::from_file(path)?,
         None => Layer::default(),
     };
@@ -165,7 +171,8 @@ pub fn read_layers(
         flags.replace("init", false);
     }
     let user_dirs = UserDirs::from_variables(|name| Some(variable(name)?.1.as_str().into()));
-    Ok(Layers { flags, environment: Layer::from_environment(environment), file, user_dirs })
+    let environment = Layer::from_environment(environment);
+    Ok(Layers { flags, environment, file, user_dirs, runner, package_file })
 }
 
 /// Merges the layers and checks the result.
@@ -180,9 +187,10 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         has_secret_file: layer.has("secret_file"),
         allows_less_protection: layer.parse_or("allow_less_protection", false)?,
     };
-    let survey = Survey::take(&given, &layers.user_dirs);
+    let survey = Survey::take(&given, &layers.user_dirs, layers.package_file.as_deref());
     let Decision { id, stored, start, refusal } =
-        decide(&flags, &survey).map_err(|refusal| refusal.into_error(&layer))?;
+        decide(&flags, &survey).map_err(|refusal| refusal.into_error(&layer, layers.runner))?;
+    let refusal = refusal.map(|refusal| refusal.into_error(&layer, layers.runner).to_string());
     check_id(&id, given.nodes.as_ref(), &layer)?;
 
     // The data directory and the node's name complete the settings.
@@ -319,7 +327,7 @@ codec_threads: 3
             flags: layer,
             environment: Layer::from_environment(environment),
             file: Layer::from_yaml("cluster.yaml", file).unwrap(),
-            user_dirs: UserDirs::default(),
+            ..Layers::default()
         }
     }
 

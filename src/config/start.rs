@@ -7,14 +7,15 @@
 use std::path::Path;
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::NodeName;
 
 use crate::error::Mismatch;
 use crate::refusal::{Refusal, WayBack};
 use crate::serve_config::Start;
 use crate::settings::NodeSettings;
-use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings};
-use crate::survey::{Survey, with_id};
+use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings, with_id};
+use crate::survey::Survey;
 
 type Result<T> = std::result::Result<T, Refusal>;
 
@@ -53,12 +54,14 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
         Some(Refusal::NoHome)
     } else if start == Start::Resume && !stored.has_member() {
         let is_default = stored.dir.parent() == survey.user.dirs.nodes.as_deref();
-        let way_back = if survey.user.dirs.is_sudo && is_default {
-            Some(WayBack::LeaveOutSudo)
+        let has_service = survey.package.as_ref().is_some_and(|it| !it.nodes.is_empty());
+        let way_back = if survey.user.dirs.is_sudo && is_default && !has_service {
+            Some(WayBack::LeaveOutSudo(survey.package.clone()))
         } else {
-            WayBack::find(&survey.user)
+            WayBack::find(&survey.user, flags.node.id.as_ref(), survey.package.as_ref())
         };
-        Some(Refusal::NoNode { dir: stored.dir.clone(), is_default, way_back })
+        let node = NodeRef { name: flags.node.id.clone(), dir: Some(stored.dir.clone()) };
+        Some(Refusal::NoNode { node, is_default, way_back })
     } else {
         None
     };
@@ -93,7 +96,7 @@ fn choose_given_dir<'a>(
     } else if flags.node.init
         && let Some(other) = survey.given.first()
     {
-        return Err(Refusal::SecondLedger { id, other: other.into() });
+        return Err(Refusal::SecondLedger { id, other: other.node_ref() });
     }
     Ok((id, stored))
 }
@@ -127,7 +130,8 @@ fn choose_default_dir<'a>(
         members.iter().filter_map(|member| member.name()).any(|name| neighbours.contains(&name));
     let joins = node.id.is_some() && (node.join.is_some() || has_member_as_neighbour);
     if !members.is_empty() && !joins {
-        return Err(Refusal::OtherNodes { members: members.into_iter().map_into().collect() });
+        let members = members.into_iter().map(Stored::node_ref_by_name).collect();
+        return Err(Refusal::OtherNodes { members });
     }
     // The list decides which node is the first, so that nodes that start together need no lock.
     let first = survey.at(&survey.user.dirs.first_node_dir());
@@ -155,15 +159,25 @@ fn check_cluster(
     let is_single =
         member.history == PeerHistory::Single && !matches!(member.data, NodeData::Outdated(_));
     let is_further_node = is_invited_here && member.name() != Some(id);
+    // With a secret file, the listed nodes can join a single node without invitations.
+    let is_listed = member.name() == Some(id) && node.listed().iter().any(|it| it.name == *id);
+    let grows = is_single && is_listed && flags.has_secret_file && node.join.is_none();
+    let member_ref = if is_dir_given { member.node_ref() } else { member.node_ref_by_name() };
+    if is_invited_elsewhere {
+        return Err(Refusal::OtherCluster { member: member_ref });
+    }
+    if grows {
+        return Ok(());
+    }
     if is_single && (others > 0 || node.join.is_some()) && !is_further_node {
-        return Err(Refusal::SingleNode { member: member.into(), is_dir_given });
+        return Err(Refusal::SingleNode { member: member_ref });
     }
     // People try three nodes on one machine, and then give the same names to three laptops.
     let follows_trial = !is_dir_given
         && others > survey.neighbours(id).len()
         && matches!(member.history, PeerHistory::Single | PeerHistory::OneMachine);
-    if is_invited_elsewhere || follows_trial {
-        return Err(Refusal::OtherCluster { member: member.into(), is_dir_given });
+    if follows_trial {
+        return Err(Refusal::OtherCluster { member: member_ref });
     }
     Ok(())
 }
@@ -264,7 +278,8 @@ mod tests {
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
     const LAPTOPS: &str = "nodes=n1=203.0.113.1:8081,n2=203.0.113.2:8082,n3=203.0.113.3:8083";
     const LOCAL: &str = "nodes=n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
-    const OTHER_CLUSTER: &str = "To leave it, run `stegcluster start-over`";
+    const OTHER_CLUSTER: &str =
+        "To leave it, stop the node if it runs, and run `stegcluster start-over`";
 
     fn invited(id: &str, cluster: ClusterUuid) -> String {
         let secret = ClusterSecret::from_bytes(&[1; 16]).unwrap();

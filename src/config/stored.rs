@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::{ClusterUuid, FORMAT_PREVIOUS, NodeName, RaftId};
 
 use crate::datadir::{
@@ -11,6 +12,7 @@ use crate::datadir::{
 };
 use crate::saved::{SavedMember, SavedSettings};
 use crate::serve_config::{ServeConfig, Start};
+use crate::user_dirs::entries;
 
 /// The node with this id has begun its cluster.
 const FIRST_FOUNDER: RaftId = RaftId(1);
@@ -128,6 +130,37 @@ pub fn inspect(dir: &Path) -> Stored {
     }
 }
 
+/// Returns the directory that the setting `data_dir` means for the node `id`.
+pub(super) fn with_id(data_dir: &Path, id: &NodeName) -> PathBuf {
+    data_dir.to_string_lossy().replace("{id}", id.as_str()).into()
+}
+
+/// Returns the members in the directories that the setting `data_dir` can mean. Blocks on the disk.
+pub(super) fn members_at(data_dir: &Path) -> Vec<Stored> {
+    let mut nodes = match data_dir.to_string_lossy().strip_suffix("/{id}") {
+        Some(parent) => nodes_in(Path::new(parent), ""),
+        None => vec![inspect(data_dir)],
+    };
+    nodes.retain(Stored::has_member);
+    nodes
+}
+
+/// Inspects the subdirectories of `parent` whose name is `prefix` and the name of their node. That
+/// leaves out copies.
+pub(super) fn nodes_in(parent: &Path, prefix: &str) -> Vec<Stored> {
+    let node = |dir: PathBuf| {
+        let name = dir.file_name()?.to_str()?.strip_prefix(prefix)?;
+        let stored = inspect(&dir);
+        let is_named_after_node = match stored.data.identity() {
+            Some(identity) => identity.node.as_str() == name,
+            // The names of the copies that `recover` and `start-over` make have a dot.
+            None => dir.is_dir() && !name.contains('.'),
+        };
+        is_named_after_node.then_some(stored)
+    };
+    entries(parent).filter_map(node).collect()
+}
+
 fn read_data(dir: &Path) -> NodeData {
     if let (Ok(target), false) = (dir.read_link(), dir.exists()) {
         return NodeData::BrokenLink(target);
@@ -215,6 +248,16 @@ impl Stored {
     pub fn name(&self) -> Option<&NodeName> {
         let saved = self.settings.member().map(|saved| &saved.id);
         self.data.identity().map(|identity| &identity.node).or(saved)
+    }
+
+    /// Returns this node for a message whose commands must name the directory.
+    pub fn node_ref(&self) -> NodeRef {
+        NodeRef { name: self.name().cloned(), dir: Some(self.dir.clone()) }
+    }
+
+    /// Returns this node for a message whose commands find the directory by themselves.
+    pub(super) fn node_ref_by_name(&self) -> NodeRef {
+        NodeRef { dir: None, ..self.node_ref() }
     }
 
     pub(super) fn cluster(&self) -> Option<ClusterUuid> {

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_api::ident::NodeName;
 
 use crate::nodes::{Machine, PeerConfig};
+use crate::package::{Package, is_in_our_container};
 use crate::settings::NodeSettings;
-use crate::stored::{Stored, inspect};
-use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, LocalNode, UserDirs, entries};
+use crate::stored::{NodeData, Stored, inspect, members_at, nodes_in, with_id};
+use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, LocalNode, UserDirs};
 
 /// The nodes of the current user.
 pub struct UserNodes {
@@ -44,9 +46,29 @@ impl UserNodes {
     }
 }
 
+/// Returns how the node of this machine runs, as far as a command can tell. Blocks on the disk.
+pub fn runner_of_this_machine() -> Runner {
+    if is_in_our_container() {
+        return Runner::Container;
+    }
+    let Some(package) = Package::find() else { return Runner::Terminal };
+    // Some people install the package only for its binary.
+    let user = UserNodes::find(UserDirs::of_this_process());
+    let with_data = user.defaults.iter().filter(|stored| stored.data != NodeData::Empty);
+    // A member that has lost its data counts too.
+    let remembered = user.remembered.iter();
+    let remembered = remembered
+        .filter(|(node, stored)| stored.data != NodeData::Empty || node.has_network_peers());
+    let mut own = with_data.chain(remembered.map(|(_, stored)| stored));
+    let has_own_node = own.any(|stored| !stored.dir.starts_with(PACKAGE_HOME));
+    if has_own_node && !package.has_list { Runner::Terminal } else { Runner::Systemd }
+}
+
 /// What this machine has, as far as a start with certain settings may need it.
 pub(super) struct Survey {
     pub user: UserNodes,
+    /// `None` if the package is not installed, or if this start is that of its service.
+    pub package: Option<Package>,
     /// The members in the directories that the setting `data_dir` can mean, whatever its `{id}` is.
     pub given: Vec<Stored>,
     /// Each directory in which the node may end up.
@@ -57,7 +79,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Inspects the directories that `flags` can mean, and the own addresses. Blocks on the disk.
-    pub fn take(flags: &NodeSettings, dirs: &UserDirs) -> Self {
+    pub fn take(flags: &NodeSettings, dirs: &UserDirs, package_file: Option<&Path>) -> Self {
         let given = flags.data_dir.as_deref().map(members_at).unwrap_or_default();
         let own_name = flags.name_or(None);
         let candidates = match &flags.data_dir {
@@ -70,6 +92,7 @@ impl Survey {
         let machine = |node: PeerConfig| (node.name, Machine::at(&node.raft_addr));
         Self {
             user: UserNodes::find(dirs.clone()),
+            package: package_file.and_then(Package::read),
             candidates: candidates.iter().map(|dir| inspect(dir)).collect(),
             machines: flags.listed().into_iter().map(machine).collect(),
             given,
@@ -88,35 +111,4 @@ impl Survey {
         let nodes = self.machines.iter().filter(|(name, machine)| *name != id && *machine == own);
         nodes.map(|(name, _)| name).collect()
     }
-}
-
-/// Returns the directory that the setting `data_dir` means for the node `id`.
-pub(super) fn with_id(data_dir: &Path, id: &NodeName) -> PathBuf {
-    data_dir.to_string_lossy().replace("{id}", id.as_str()).into()
-}
-
-/// Returns the members in the directories that the setting `data_dir` can mean. Blocks on the disk.
-pub(super) fn members_at(data_dir: &Path) -> Vec<Stored> {
-    let mut nodes = match data_dir.to_string_lossy().strip_suffix("/{id}") {
-        Some(parent) => nodes_in(Path::new(parent), ""),
-        None => vec![inspect(data_dir)],
-    };
-    nodes.retain(Stored::has_member);
-    nodes
-}
-
-/// Inspects the subdirectories of `parent` whose name is `prefix` and the name of their node. That
-/// leaves out copies.
-fn nodes_in(parent: &Path, prefix: &str) -> Vec<Stored> {
-    let node = |dir: PathBuf| {
-        let name = dir.file_name()?.to_str()?.strip_prefix(prefix)?;
-        let stored = inspect(&dir);
-        let is_named_after_node = match stored.data.identity() {
-            Some(identity) => identity.node.as_str() == name,
-            // The names of the copies that `recover` and `start-over` make have a dot.
-            None => dir.is_dir() && !name.contains('.'),
-        };
-        is_named_after_node.then_some(stored)
-    };
-    entries(parent).filter_map(node).collect()
 }

@@ -5,7 +5,6 @@
 //! untrusted members as any visitor could.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -13,19 +12,18 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::local_node::{self, LocalNode};
-use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{UserNodes, WayBack};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
-use stegcluster_platform::net::{dns, own_address};
+use stegcluster_platform::net::dns;
 use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, Provenance, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
     SlowRequestHook, StopSignal, Token, TransportError,
 };
-use crate::diagnosis::{ClientPort, Observations};
+use crate::diagnosis::{ClientPort, NoSource, Observations};
 use crate::health::{self, Health, HealthReport, StatusResult};
+use crate::own_node::{OwnNode, not_found};
 use crate::quorum;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
@@ -41,24 +39,6 @@ const STARTUP_POLL: Duration = Duration::from_millis(100);
 /// Hardly any round trip exceeds the mean by this many mean deviations (K in RFC 6298).
 const RTO_VARIATIONS: f64 = 4.0;
 
-/// Returns the error message if discovery finds no cluster.
-fn not_found() -> String {
-    format!(
-        "no node runs on this host. {}. Or name your cluster with --servers, or try three nodes on this \
-         machine with `stegcluster serve --local 3`",
-        own_node_advice()
-    )
-}
-
-/// Returns what to do if the user's node does not respond, without the last full stop.
-fn own_node_advice() -> String {
-    let running = local_node::running().iter().find_map(running_node_advice);
-    let way_back = || WayBack::find(&UserNodes::find(UserDirs::of_this_process()));
-    running.or_else(|| Some(way_back()?.to_string())).unwrap_or_else(|| {
-        "To start one, run `stegcluster serve` with --init, or with --id and --peers".to_owned()
-    })
-}
-
 /// Returns the certificates and CAs of those `nodes` that serve HTTPS, or `None` if none does.
 fn roots_of(nodes: &[&LocalNode]) -> Option<RootCerts> {
     let certificates = nodes.iter().filter_map(|node| node.certificate.clone()).collect_vec();
@@ -71,26 +51,6 @@ fn roots_of(nodes: &[&LocalNode]) -> Option<RootCerts> {
         roots.extend(RootCerts::read(ca).unwrap_or_default());
     }
     Some(roots)
-}
-
-/// Returns what to do about a `node` that runs on this host, and does not respond. Returns `None`
-/// for the node of another user.
-fn running_node_advice(node: &LocalNode) -> Option<String> {
-    if !node.is_trusted {
-        return None;
-    }
-    Some(match node.address.parse::<SocketAddr>() {
-        Ok(address) if own_address::is_foreign(address.ip()) => format!(
-            "It runs, but this machine no longer has its address {}. Connect that network again, or \
-             restart the node with another --listen",
-            address.ip()
-        ),
-        _ => format!(
-            "Its process exists, so it is still starting, is frozen, or has a firewall in front of {}. \
-             If you have suspended it, resume it with `fg` or `kill -CONT`",
-            node.address
-        ),
-    })
 }
 
 /// The reason why a command cannot use the discovered cluster.
@@ -108,7 +68,7 @@ pub enum DiscoveryError {
          stranger may have taken an address. For `bench`, or with a token, you can name a member \
          that you trust with --servers"
     )]
-    OwnNodeDown { advice: String },
+    OwnNodeDown { advice: OwnNode },
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -499,16 +459,18 @@ impl Cluster {
 
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
     fn includes(&self, status: &ClusterStatus) -> bool {
+        let endpoint = |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
+        let knows = |a: &ClusterStatus, b: &ClusterStatus| {
+            a.nodes.iter().any(|node| Some(endpoint(node)) == b.own().map(endpoint))
+        };
+        let names = |it: &ClusterStatus| it.nodes.iter().map(|node| node.id.clone()).sorted();
         self.best().is_some_and(|best| match (best.cluster_uuid, status.cluster_uuid) {
             (Some(ours), Some(theirs)) => ours == theirs,
-            _ => {
-                let endpoint =
-                    |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
-                let knows = |a: &ClusterStatus, b: &ClusterStatus| {
-                    a.nodes.iter().any(|node| Some(endpoint(node)) == b.own().map(endpoint))
-                };
-                knows(best, status) && knows(status, best)
+            // A mistyped address in one list may be the reason why no cluster has formed.
+            (None, None) if names(best).eq(names(status)) => {
+                knows(best, status) || knows(status, best)
             }
+            _ => knows(best, status) && knows(status, best),
         })
     }
 
@@ -668,7 +630,7 @@ impl Cluster {
         self.best().ok_or_else(|| {
             let is_lost = |it: &Server| it.provenance() == Provenance::OwnNode && !it.is_trusted();
             if matches!(self.origin, SeedOrigin::StoppedNode(_)) || self.seeds.iter().all(is_lost) {
-                return DiscoveryError::OwnNodeDown { advice: own_node_advice() };
+                return DiscoveryError::OwnNodeDown { advice: OwnNode::examine() };
             }
             if self.failures.iter().any(|(_, error)| error.is_access_denied())
                 && let Err(not_own) = self.trusted()
@@ -681,7 +643,7 @@ impl Cluster {
                 Some(error) => error.into(),
                 None => {
                     let server = "no cluster found".to_owned();
-                    let cause = TransportError::Other(not_found());
+                    let cause = TransportError::Other(not_found(&OwnNode::examine()).join(". "));
                     ClientError::NotSent { server, cause }.into()
                 }
             }
@@ -701,7 +663,7 @@ impl Cluster {
             {
                 seen.report = unverified;
             }
-            seen.no_source = Some(self.explain_no_source(seen.report.verified));
+            seen.no_source = Some(self.explain_no_source());
             return seen;
         }
         seen.statuses = self.statuses().cloned().collect();
@@ -740,6 +702,9 @@ impl Cluster {
                 Ok(status) if status.node.as_ref() == Some(name) && self.includes(status) => {
                     ClientPort::Responds(Some(Box::new(status.clone())))
                 }
+                Ok(status) if status.cluster_uuid.is_some() && !self.includes(status) => {
+                    ClientPort::OtherCluster
+                }
                 Ok(_) => ClientPort::Foreign,
                 Err(error) => ClientPort::after(error),
             };
@@ -748,16 +713,20 @@ impl Cluster {
         members.into_iter().filter_map(port).collect()
     }
 
-    /// Says why no source has sent a status, and what to do. `is_verified` is false if other nodes
-    /// have.
-    fn explain_no_source(&self, is_verified: bool) -> String {
+    /// Finds out why no source has sent a status.
+    fn explain_no_source(&self) -> NoSource {
         if self.is_absent() {
-            return not_found();
+            return NoSource::NoNode(OwnNode::examine());
         }
+        let errors = self.failures.iter().map(|(_, error)| error.clone()).collect_vec();
         if let Err(error) = self.status()
             && self.is_reachable()
         {
-            return error.to_string();
+            return if errors.iter().any(ClientError::is_access_denied) {
+                NoSource::AccessDenied(error.to_string())
+            } else {
+                NoSource::Unusable(error.to_string())
+            };
         }
         let is_own = match self.origin {
             SeedOrigin::StoppedNode(_) => true,
@@ -765,25 +734,12 @@ impl Cluster {
             SeedOrigin::Named | SeedOrigin::DefaultPorts => false,
         };
         if is_own {
-            let fact = if is_verified {
-                "your own node does not respond"
-            } else {
-                "Your own node does not respond, so this command could not verify the others"
-            };
-            return format!("{fact}. {}", own_node_advice());
+            return NoSource::OwnNodeDown(OwnNode::examine());
         }
-        let errors = || self.failures.iter().map(|(_, error)| error);
-        let all_are = |wanted: ClientPort| errors().all(|error| ClientPort::after(error) == wanted);
-        let advice = if !is_verified {
-            "This command could not verify the others, so name one that you trust with --servers"
-        } else if all_are(ClientPort::Refuses) {
-            "Nothing listens there, so start the nodes, or correct the addresses"
-        } else if all_are(ClientPort::Hangs) {
-            "The process there is frozen or overloaded, so resume it with `kill -CONT`, or restart it"
-        } else {
-            "Run `stegcluster status` on a node's own machine, which shows whether the node runs"
-        };
-        format!("{}. {advice}", errors().join("; "))
+        let mut addresses = self.local_nodes().iter().map(|node| &node.address);
+        let unasked_node =
+            addresses.find(|it| self.contacted().all(|asked| asked.address() != *it));
+        NoSource::NoResponse { errors, unasked_node: unasked_node.cloned() }
     }
 
     /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if
@@ -965,19 +921,6 @@ fn is_same_node(a: &ClusterStatus, b: &ClusterStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn running_node_without_its_address_gets_other_advice() {
-        for (address, is_lost) in [("203.0.113.9:8081", true), ("127.0.0.1:8081", false)] {
-            let node =
-                LocalNode { address: address.into(), is_trusted: true, ..LocalNode::default() };
-            assert_eq!(
-                running_node_advice(&node).unwrap().contains("--listen"),
-                is_lost,
-                "{address}"
-            );
-        }
-    }
 
     #[test]
     fn only_connect_timeouts_without_any_response_suggest_a_slow_link() {

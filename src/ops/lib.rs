@@ -12,4 +12,5 @@ pub mod fleet;
 pub mod health;
 pub mod load;
 pub mod measurement;
+pub mod own_node;
 pub mod quorum;

@@ -42,13 +42,3 @@ pub fn restore_name() {
 fn first_argument() -> OsString {
     std::env::args_os().next().unwrap_or_default()
 }
-
-/// Returns `text` as one word for a POSIX shell, with quotes only if it needs them.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
-}

@@ -270,7 +270,7 @@ fn status_reports_stopped_nodes_and_what_helps() {
     });
     let name = cluster.nodes[dead].name.clone();
     let down = format!("{name} is down: ");
-    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down, "Start it"]);
+    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down, "To start it"]);
 
     cluster.kill(leader);
     cluster.wait("the last node notices that it has no quorum", |cluster| {

@@ -51,13 +51,13 @@ fn arguments(command: &str) -> &'static str {
         "records get" => "old",
         "recover" => "--dry-run",
         "serve" => "--print-config",
-        "start-over" => "--data-dir empty",
+        "start-over" => "--data-dir old-node",
         _ => "",
     }
 }
 
 fn make_files(machines: &Machines) {
-    let script = "mkdir empty; echo meet at noon > note.txt
+    let script = "mkdir old-node; touch old-node/identity.json; echo meet at noon > note.txt
                   stegcluster embed note.txt --out old.png
                   curl -sSf -o /dev/null -H 'Idempotency-Key: old' -F file=x 10.0.0.1:8081/api/v1/embed
                   stegcluster backup create --out old.jsonl";

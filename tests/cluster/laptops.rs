@@ -598,7 +598,7 @@ fn binary_that_is_not_static_is_never_offered() {
         machines.start_node("n1", INIT);
         machines.wait_healthy("n1");
         machines.check("n1", "stegcluster members invite --install", 1, &["is not static"]);
-        machines.check("n2", download, 0, &["only while an invitation is open"]);
+        machines.check("n2", download, 0, &["only while an invitation with --install is open"]);
         invite(machines, "");
         machines.check("n2", download, 0, &["is not static"]);
     });
@@ -638,15 +638,17 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
         };
         let assert_no_start = |machines: &Machines, machine: &str, cause: &str| {
             let text = machines.wait_for_output(machine, "stegcluster status", cause);
-            assert!(!text.contains("Start") && !text.contains("DOWN"), "{text}");
+            assert!(!text.contains("To start") && !text.contains("DOWN"), "{text}");
         };
         let blocked = "n3 runs, but no other node reaches its Raft port. First let TCP port 5001";
         firewall(machines, "add", 5001);
         for id in FOUNDERS {
             machines.start_node(id, &format!("stegcluster serve --id {id} {PEERS}"));
         }
-        assert_no_start(machines, "n1", blocked);
-        assert_no_start(machines, "n3", blocked);
+        for machine in ["n1", "n3"] {
+            assert_no_start(machines, machine, "n3 runs, but no other node reaches its Raft port");
+            assert_no_start(machines, machine, "If the addresses are right, let TCP port 5001");
+        }
         firewall(machines, "del", 5001);
         machines.wait_formed();
 
@@ -667,6 +669,6 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
         assert_no_start(machines, "n1", "n3 is frozen");
         machines.wait_for_output("n3", "stegcluster status", "Its process exists");
         machines.kill_nodes("n3");
-        machines.wait("n1", "stegcluster status", 3, &["n3 is down", "Start it"]);
+        machines.wait("n1", "stegcluster status", 3, &["n3 is down", "To start it"]);
     });
 }

@@ -273,13 +273,13 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let [flag, file] = secret(&theirs);
     let (intruder, log_path) = start_extra_node(&fleet, "n4", &dir, &[&flag, &file]);
     wait_in_log(&log_path, "it does not know the secret of this node's cluster");
-    wait_logged(&fleet, "it does not know this cluster's secret (secret_file)");
+    wait_logged(&fleet, "it does not know this cluster's secret");
     drop(intruder);
     assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
 
     let temp = TempDir::new().unwrap();
     let (without, log_path) = start_extra_node(&fleet, "n4", &temp, &[]);
-    wait_in_log(&log_path, "it requires a secret that this node lacks (secret_file)");
+    wait_in_log(&log_path, "it requires a secret that this node lacks; add --cluster-secret-file");
     drop(without);
     assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
 

@@ -25,7 +25,7 @@ const PROSE: &[&str] = &[
     "watermark",
 ];
 /// The other programs whose flags we name.
-const OTHER_PROGRAMS: [&str; 3] = ["curl", "rsvg-convert", "wsl"];
+const OTHER_PROGRAMS: [&str; 4] = ["curl", "rsvg-convert", "systemctl", "wsl"];
 /// Parts of the paths of files that have none of our messages.
 const IGNORED_PATHS: [&str; 4] = ["/test", "/vendor/", "/examples/", "/server/build.rs"];
 
@@ -37,7 +37,7 @@ fn texts(path: &str, source: &str) -> Vec<String> {
             |line: &str| line.replace("(--", "").replace("\"--", "").replace("`--", "");
         return source.lines().filter(|it| !is_comment(it)).map(without_css_variables).collect();
     }
-    let product = source.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+    let product = source.split("\nmod tests {").next().unwrap();
     let literals = string_literals(product.parse().unwrap()).into_iter();
     // A single word is an argument of a child process, and may be a hidden flag.
     let messages = literals.filter(|text| text.contains(' '));
@@ -120,9 +120,35 @@ fn wrong_clauses(root: &Command, file_flags: &BTreeSet<&str>, text: &str) -> Vec
         _ if words(clause).any(|word| OTHER_PROGRAMS.contains(&word)) => true,
         _ => has_only_flags(clause, file_flags),
     };
-    let text = text.replace(". ", "\n").replace(", ", "\n");
+    let text = text.replace("sudo -u stegcluster ", "").replace(". ", "\n").replace(", ", "\n");
     let clauses = text.split(['\n', '`', ';', '|', '&', '(', ')']);
     clauses.filter(|clause| !is_right(clause)).map(str::to_owned).collect()
+}
+
+/// Advice that is worded elsewhere would not fit a node that runs as a service or in a container.
+#[test]
+fn one_module_words_the_advice_about_starting_and_admitting_nodes() {
+    const COMMANDS: [&str; 7] = [
+        "`stegcluster serve",
+        "stegcluster start-over",
+        "stegcluster recover",
+        "stegcluster members invite",
+        "stegcluster members add",
+        "stegcluster members remove",
+        "systemctl",
+    ];
+    let mut errors = Vec::new();
+    for file in files("src", &[".rs"]) {
+        let path = name(&file);
+        if path == "src/api/advice.rs" || IGNORED_PATHS.iter().any(|part| path.contains(part)) {
+            continue;
+        }
+        let texts = texts(&path, &std::fs::read_to_string(file).unwrap());
+        let messages = texts.iter().filter(|text| !text.contains("Examples:"));
+        let wrong = messages.filter(|text| COMMANDS.iter().any(|command| text.contains(command)));
+        errors.extend(wrong.map(|text| format!("{path}: {text}")));
+    }
+    assert!(errors.is_empty(), "use a `Step` for these:\n{}", errors.join("\n"));
 }
 
 #[test]

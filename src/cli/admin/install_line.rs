@@ -2,8 +2,9 @@
 
 use anyhow::{Context as _, Result, ensure};
 use itertools::Itertools as _;
+use stegcluster_api::shell_word;
 use stegcluster_config::Contact;
-use stegcluster_platform::executable::{self, shell_word};
+use stegcluster_platform::executable;
 use stegcluster_types::Digest;
 
 const SCRIPT: &str = include_str!("install_line.sh");

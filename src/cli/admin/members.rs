@@ -7,9 +7,15 @@ use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::admin::{InviteRequest, MembersAction, MembersRequest, TransferRequest};
-use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_api::advice::{NodeRef, Runner, Step};
+use stegcluster_api::cluster::{
+    AuthMode, ClusterStatus, NodeMode, NodeReport, NodeStatus, Role, split_addr,
+};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::is_loopback;
+use stegcluster_api::machine::{is_loopback, is_loopback_host};
+use stegcluster_api::record::escape_invisible;
+use stegcluster_api::shell_word;
+use stegcluster_cluster::membership::MembersError;
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_config::join::join_value;
 use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
@@ -19,7 +25,6 @@ use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health;
 use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::executable::shell_word;
 
 use super::install_line::{self, Program};
 use crate::exit;
@@ -70,6 +75,17 @@ struct InvitedNode {
     node: NodeName,
     /// The shell command with which the node joins.
     command: String,
+    /// How it joins if it runs as the package's service.
+    #[serde(skip)]
+    as_service: Step,
+}
+
+/// Where a node that is to be admitted will run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NewMachine {
+    This,
+    Other,
+    Unknown,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -142,6 +158,8 @@ impl std::str::FromStr for NewNode {
     }
 }
 
+/// The name that `members add` suggests for a new node's copy of the secret.
+const SECRET_COPY: &str = "secret";
 /// The smallest cluster that survives the loss of a node.
 const FAULT_TOLERANT_SIZE: usize = 3;
 /// Interval between status requests during a membership change.
@@ -202,6 +220,11 @@ fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
         "run each line on another machine. It works once, within {}; until then, keep it secret",
         humantime::format_duration(validity)
     ));
+    if Runner::current() == Runner::Systemd {
+        for InvitedNode { node, as_service, .. } in invitations {
+            output::eprint(&format!("if {node} runs as the package's service, {as_service}"));
+        }
+    }
 }
 
 /// A membership change in progress.
@@ -268,23 +291,47 @@ impl MemberChange {
         Ok(())
     }
 
+    /// Checks that a node on `machine` could reach the cluster, and says what else it needs. Returns
+    /// the status of the first server.
+    fn prepare_admission(&self, machine: NewMachine) -> Result<ClusterStatus> {
+        let server = self.client.servers().nth(0);
+        let status = self.client.status(server, STATUS_TIMEOUT)?;
+        let contact = status.own().context("the node's status does not list that node")?;
+        if is_loopback(contact) && machine != NewMachine::This {
+            let problem = format!(
+                "{} listens only on loopback, so no other machine can join it. To change that, {}",
+                contact.id,
+                Step::ListenOnNetwork(NodeRef::named(&contact.id), contact.http_port)
+            );
+            if machine == NewMachine::Other {
+                bail!(
+                    "{problem}. For a node on this machine, give a name, or an address on loopback"
+                );
+            }
+            output::eprint(&format!("{problem}. Then invite again"));
+        }
+        if status.access == AuthMode::Tokens {
+            output::eprint(
+                "copy the tokens file to each new machine, and add --tokens FILE to its line",
+            );
+        }
+        if server.has_tls() {
+            output::eprint(
+                "give each new machine this certificate or one of the same CA, with its key, and \
+                 add --tls-dir DIR to its line",
+            );
+        }
+        Ok(status)
+    }
+
     fn invite(
         &self,
         names: &[NodeName],
         validity: Duration,
         install: bool,
     ) -> Result<Vec<InvitedNode>> {
-        let status = self.client.status(self.client.servers().nth(0), STATUS_TIMEOUT)?;
-        let contact = status.own().context("the node's status does not list that node")?;
-        let loopback_advice = format!(
-            "{} listens only on loopback, so no other machine can join it. Restart it with `stegcluster \
-             serve --listen 0.0.0.0:{}`, which keeps its ledger; if it had another --listen, add \
-             --allow-less-protection",
-            contact.id, contact.http_port
-        );
-        if is_loopback(contact) && names.is_empty() {
-            bail!("{loopback_advice}. To invite a node on this machine, name it");
-        }
+        let machine = if names.is_empty() { NewMachine::Other } else { NewMachine::Unknown };
+        let status = self.prepare_admission(machine)?;
         let has_tls = self.client.servers().nth(0).has_tls();
         let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
@@ -299,21 +346,11 @@ impl MemberChange {
             let command =
                 join_command(&node, &join, &invitation, program.as_ref(), has_tls, &status)
                     .with_context(|| format!("{} sent an invalid invitation", response.node))?;
-            invitations.push(InvitedNode { node, command });
-        }
-        if is_loopback(contact) {
-            output::eprint(&format!("{loopback_advice}, and invite again"));
-        }
-        if status.access == AuthMode::Tokens {
-            output::eprint(
-                "copy the tokens file to each new machine, and add --tokens FILE to its line",
-            );
-        }
-        if has_tls {
-            output::eprint(
-                "give each new machine this certificate or one of the same CA, with its key, and \
-                 add --tls-dir DIR to its line",
-            );
+            // Repeat only what the server's texts mean, and nothing else that they may hold.
+            let join = join_value(parse_contacts(&join).map_err(anyhow::Error::msg)?);
+            let invitation = invitation.parse::<Invitation>().map_err(anyhow::Error::msg)?;
+            let as_service = Step::JoinAsService(node.clone(), join, invitation.to_string());
+            invitations.push(InvitedNode { node, command, as_service });
         }
         Ok(invitations)
     }
@@ -326,8 +363,8 @@ impl MemberChange {
         let down = status.nodes.iter().filter(|node| node.raft_id.is_some() && !node.responds);
         for name in down.map(|node| &node.id).filter(|name| !status.lost_data.contains(name)) {
             output::eprint(&format!(
-                "{name} does not respond. If it has lost its data, run this instead: stegcluster \
-                 members invite {name}"
+                "{name} does not respond. If it has lost its data, do this instead: {}",
+                Step::Invite(Some(name.clone()))
             ));
         }
         Ok([status.lost_data.clone(), free_names(&status)].concat())
@@ -340,8 +377,17 @@ impl MemberChange {
         if let Some(node) = find_node(&status, name)
             && has_joined(&status, node)
         {
+            let is_that_node = |it: ClusterStatus| {
+                it.node.as_ref() == Some(name) && it.cluster_uuid == status.cluster_uuid
+            };
+            let is_there = health::address(node, node.http_port) == server.address()
+                || self.client.status(server, STATUS_TIMEOUT).is_ok_and(is_that_node);
+            ensure!(is_there, MembersError::IsRunning { name: name.clone() });
             return self.log_result(&describe_member(node));
         }
+        let is_here = is_loopback_host(&split_addr(server.address()).0);
+        self.prepare_admission(if is_here { NewMachine::This } else { NewMachine::Other })?;
+        let secret = self.secret_place();
         self.submit(MembersAction::Add, name)?;
         let mut last_line = String::new();
         let mut log = |text: String| {
@@ -354,7 +400,7 @@ impl MemberChange {
             let own = match self.client.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
-                    log(format!("waiting for {name}; {}", start_advice(new, status)));
+                    log(format!("waiting for {name}; {}", start_advice(new, status, &secret)));
                     return Ok(false);
                 }
                 Err(error) => {
@@ -368,8 +414,9 @@ impl MemberChange {
             }
             ensure!(
                 own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
-                "{name} belongs to another cluster; make a backup of that cluster, and start {name} \
-                 with an empty data directory and with this cluster in its --peers"
+                "{name} belongs to another cluster. Make a backup of that cluster. On the machine of \
+                 {name}, {}. Then repeat this command",
+                Step::SetAside(NodeRef::named(name))
             );
             if own.refused {
                 log(format!("waiting for {name}: {}", own.warnings.join("; ")));
@@ -395,6 +442,16 @@ impl MemberChange {
             }
             Ok(false)
         })
+    }
+
+    /// Says where a member has the cluster's secret.
+    fn secret_place(&self) -> String {
+        match self.client.report(self.client.servers().nth(0), STATUS_TIMEOUT) {
+            Ok(NodeReport { node: Some(node), secret_file, .. }) if !secret_file.is_empty() => {
+                format!("{} on {node}", escape_invisible(&secret_file))
+            }
+            _ => "the file that `stegcluster backup create` names on a member".to_owned(),
+        }
     }
 
     fn remove(&mut self, name: &NodeName) -> Result<()> {
@@ -506,6 +563,7 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     peers.push(format!("{}={}", new.name, new.server.address()));
     let peers = peers.join(",");
     let mut flags = vec!["--id", new.name.as_str(), "--peers", &peers];
+    flags.extend(["--cluster-secret-file", SECRET_COPY]);
     if status.nodes.iter().all(is_loopback) {
         // On one machine, a longer list would count as another cluster.
         flags.extend(["--data-dir", new.name.as_str()]);
@@ -513,13 +571,12 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     serve_line(&flags, status)
 }
 
-/// Says how to start the node `new`.
-fn start_advice(new: &NewNode, status: &ClusterStatus) -> String {
+/// Says how to start the node `new`. `secret` says where a member has the cluster's secret.
+fn start_advice(new: &NewNode, status: &ClusterStatus, secret: &str) -> String {
     let name = &new.name;
     format!(
-        "copy cluster.secret from a member's data directory to that of {name}, and start {name} on its \
-         machine, with the tokens and TLS of the others if they have any: {}",
-        serve_command(new, status)
+        "copy the cluster's secret, {secret}, to the machine of {name} as {SECRET_COPY}. Then {}",
+        Step::StartAdded(name.clone(), serve_command(new, status))
     )
 }
 
@@ -614,7 +671,7 @@ mod tests {
             &"n4=[::1]:8084".parse().unwrap(),
             &ClusterStatus { nodes, cluster_name: "lab 2".into(), ..ClusterStatus::default() },
         );
-        let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --data-dir n4 --set 'cluster=lab 2'";
+        let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --cluster-secret-file secret --data-dir n4 --set 'cluster=lab 2'";
         assert_eq!(command, expected);
     }
 

@@ -6,21 +6,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_config::datadir::default_copy_path;
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{UserNodes, resolve};
 use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_corruption};
 
-use super::start_over;
+use super::start_over::package_advice;
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{AuthArgs, ServersArgs};
 use crate::output::{self, term};
 use crate::process;
+use crate::serve;
 
 /// Make a new cluster from one node, if the quorum is lost
 ///
@@ -75,11 +80,15 @@ struct RecoveryReport {
 /// Timeout for checking whether another member is still running.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What to do with the other nodes after a recovery.
-const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start them with their old data. Stop \
-    each, and run `stegcluster start-over` on its machine, with --data-dir if that machine has other nodes. \
-    Then start the recovered node without --invitation, and give \
-    each other node a line from `stegcluster members invite`.";
+/// Returns what to do with the other nodes after a recovery.
+fn other_nodes_advice() -> String {
+    format!(
+        "If the cluster had other nodes, never start them with their old data. On the machine of each, \
+         {}; name its directory if that machine has other nodes. Once the recovered node runs, {}.",
+        Step::SetAside(NodeRef::default()),
+        Step::Invite(None)
+    )
+}
 
 /// What to do after `--accept-corruption`.
 const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs, add your newest backup with \
@@ -92,17 +101,55 @@ const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs,
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    let dir = args.data_dir.clone().map_or_else(start_over::only_data_dir, Ok)?;
+    let dir = data_dir(args)?;
     let report = recover(args, &dir)?;
     output::emit_json(args.json, &report)?;
     Ok(exit::OK)
+}
+
+/// Returns the data directory that a flag or the environment names, or else that of the user's only
+/// node.
+fn data_dir(args: &RecoverArgs) -> anyhow::Result<PathBuf> {
+    if let Some(dir) = &args.data_dir {
+        return Ok(dir.clone());
+    }
+    if let Some(dir) = resolve::configured_data_dir(serve::environment())? {
+        return Ok(dir);
+    }
+    match &UserNodes::find(UserDirs::of_this_process()).members()[..] {
+        [only] => Ok(only.dir.clone()),
+        [] => {
+            let advice = package_advice(|node| Step::Recover(node, args.mode_flag()));
+            let advice = advice.unwrap_or_else(|| "Name its data directory with --data-dir".into());
+            bail!("nothing was changed: this user has no node in the default place. {advice}")
+        }
+        several => {
+            let dirs = several.iter().map(|member| member.dir.escaped()).join(", ");
+            bail!("this machine has several nodes; name one with --data-dir: {dirs}")
+        }
+    }
+}
+
+impl RecoverArgs {
+    /// Returns the flag that says what to do, after a space.
+    fn mode_flag(&self) -> &'static str {
+        if self.majority_is_lost {
+            " --majority-is-lost"
+        } else if self.accept_corruption {
+            " --accept-corruption"
+        } else if self.dry_run {
+            " --dry-run"
+        } else {
+            ""
+        }
+    }
 }
 
 fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
         let recovered = accept_corruption(dir, &backup)?;
-        let report = report_recovery(&recovered);
+        let report = report_recovery(&recovered, dir);
         print_wrapped(LOSS_ADVICE);
         return Ok(report);
     }
@@ -115,7 +162,7 @@ fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
-        print_wrapped(OTHER_NODES_ADVICE);
+        print_wrapped(&other_nodes_advice());
         output::print("dry run: nothing was changed\n");
         let records = survivor.summary.records;
         return Ok(RecoveryReport { recovered: false, records, backup: None });
@@ -124,19 +171,21 @@ fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
         args.majority_is_lost,
         "nothing was changed; if the others will never come back, use --majority-is-lost"
     );
-    Ok(report_recovery(&survivor.recover(&backup)?))
+    Ok(report_recovery(&survivor.recover(&backup)?, dir))
 }
 
 /// Prints the result of a recovery, and returns it for `--json`.
-fn report_recovery(recovered: &recover::RecoveryReport) -> RecoveryReport {
+fn report_recovery(recovered: &recover::RecoveryReport, dir: &Path) -> RecoveryReport {
     let recover::RecoveryReport { node, cluster, backup, summary } = recovered;
     output::print(&format!(
         "copied to {}; delete the copy when you no longer need it\n\
-         {node} is the only member of cluster {cluster}, with {}; start it as before\n",
+         {node} is the only member of cluster {cluster}, with {}\n",
         backup.escaped(),
         counted(summary.records, "record")
     ));
-    print_wrapped(OTHER_NODES_ADVICE);
+    let survivor = NodeRef { name: Some(node.clone()), dir: Some(dir.to_owned()) };
+    print_wrapped(&format!("To start {node}, {}.", Step::StartWithoutInvitation(survivor)));
+    print_wrapped(&other_nodes_advice());
     let backup = Some(backup.to_string_lossy().into_owned());
     RecoveryReport { recovered: true, records: summary.records, backup }
 }
@@ -191,7 +240,7 @@ fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<Peer
             Err(_) if is_listening(&server) => bail!(
                 "{} may still run: something listens at {}, but does not report a status. If the nodes \
                  use TLS, name their CA with --ca, and give a token with --token-file. Otherwise stop \
-                 that node, run `stegcluster recover --dry-run` on both machines, and recover the one \
+                 that node, repeat this command with --dry-run on both machines, and recover the one \
                  whose log is newer. If another device has its address, leave this network until you are \
                  done",
                 member.name,

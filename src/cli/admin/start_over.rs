@@ -1,16 +1,18 @@
 //! `stegcluster start-over`: sets a node's data aside, so that the machine can begin or join
 //! another cluster.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_config::datadir::{self, DataDir};
 use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::stored::inspect;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{SUDO_ADVICE, UserNodes, resolve};
+use stegcluster_config::{Package, UserNodes, WayBack, resolve};
 
 use crate::files::EscapedPath as _;
 use crate::{exit, serve};
@@ -21,6 +23,9 @@ use crate::{output, process};
 /// Stop your nodes first. This command renames their data directories, and deletes nothing. The
 /// machine also forgets their cluster. A new ledger cannot trace the old copies. The old cluster
 /// keeps the node as a member, until you run `members remove` there.
+///
+/// If there is nothing to set aside, the command fails. For the package's node, it prints the
+/// commands that you need.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over
@@ -43,30 +48,20 @@ struct StartOverReport {
     old_data_dirs: Vec<String>,
 }
 
-/// Returns the data directory that the environment names, or else that of the user's only node.
-///
-/// # Errors
-/// The config file is invalid, or the user has no such node, or several.
-pub(super) fn only_data_dir() -> anyhow::Result<PathBuf> {
-    if let Some(dir) = resolve::configured_data_dir(serve::environment())? {
-        return Ok(dir);
-    }
-    match &UserNodes::find(UserDirs::of_this_process()).members()[..] {
-        [only] => Ok(only.dir.clone()),
-        [] => bail!(
-            "this user has no node in the default place; name its data directory with --data-dir"
-        ),
-        several => {
-            let dirs = several.iter().map(|member| member.dir.escaped()).join(", ");
-            bail!("this machine has several nodes; name one with --data-dir: {dirs}")
-        }
-    }
+/// Returns the sentences that say how to do `step` for each node of the installed package, or `None`
+/// if there is no package.
+pub(super) fn package_advice(step: impl Fn(NodeRef) -> Step) -> Option<String> {
+    let describe = |node: NodeRef| {
+        let name = node.name().to_owned();
+        format!("For the package's node {name}, {}", step(node).describe(Runner::Systemd))
+    };
+    Some(Package::find()?.nodes_or_unknown().into_iter().map(describe).join(". "))
 }
 
 /// Sets the data aside, and says where it is.
 ///
 /// # Errors
-/// A node runs, or a directory cannot be renamed.
+/// There is nothing to set aside, a node runs, or a directory cannot be renamed.
 pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
@@ -78,20 +73,25 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     let is_covered = |node: &LocalNode| named.as_ref().is_none_or(|dir| node.is_in(dir));
     let remembered = user.remembered().into_iter().map(|(_, node)| node).filter(is_covered);
     let remembered = remembered.map(|node| node.data_dir).unique().collect_vec();
-    if let Some(dir) = &named {
-        let is_known = dir.symlink_metadata().is_ok() || !remembered.is_empty();
-        ensure!(is_known, "{} does not exist; check --data-dir", dir.escaped());
-    }
-    let dirs = match named {
-        Some(dir) => vec![dir],
+    let dirs = match &named {
+        Some(dir) => vec![dir.clone()],
         None => UserNodes::find(user.clone()).defaults.into_iter().map(|it| it.dir).collect(),
     };
-    if user.is_sudo && !dirs.iter().any(|dir| dir.exists()) {
-        bail!("this user has no node. {SUDO_ADVICE}");
-    }
     for dir in dirs.iter().chain(&remembered) {
         if let Some(pid) = DataDir::lock_holder(dir) {
             bail!("{} is in use by process {pid}; stop that node first", dir.escaped());
+        }
+    }
+    if !has_data(&dirs)? {
+        // A node whose data is gone can still be forgotten.
+        if let Some(dir) = remembered.iter().find(|dir| inspect(dir).has_member()) {
+            let step = Step::SetAside(NodeRef::in_dir(dir));
+            bail!(
+                "nothing was changed: your node's data is in {}. To set it aside, {step}",
+                dir.escaped()
+            );
+        } else if remembered.is_empty() {
+            bail!("nothing was changed: {}", no_node_advice(named.as_deref(), &user));
         }
     }
 
@@ -115,7 +115,13 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
             dir.escaped()
         ));
     }
-    if UserNodes::find(user).members().is_empty() {
+    let mut services = Package::find().into_iter().flat_map(|package| package.nodes);
+    let is_service_left =
+        services.any(|node| node.dir.is_some_and(|dir| inspect(&dir).has_member()));
+    if is_service_left {
+        let advice = package_advice(Step::SetAside).unwrap_or_default();
+        output::print(&format!("The package's data stays as it is. {advice}.\n"));
+    } else if UserNodes::find(user).members().is_empty() {
         output::print("This machine can now begin a new ledger, or join a cluster.\n");
     } else {
         output::print("This machine still has other nodes.\n");
@@ -123,4 +129,46 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     let old_data_dir = old_data_dirs.first().cloned();
     output::emit_json(args.json, &StartOverReport { old_data_dir, old_data_dirs })?;
     Ok(exit::OK)
+}
+
+/// Returns false if each of the `dirs` is missing or empty.
+///
+/// # Errors
+/// A directory cannot be read.
+fn has_data(dirs: &[PathBuf]) -> anyhow::Result<bool> {
+    let mut has_data = false;
+    for dir in dirs {
+        has_data |= match dir.read_dir() {
+            Ok(mut entries) => entries.next().is_some(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => dir.is_symlink(),
+            Err(error) => {
+                let advice = package_advice(Step::SetAside);
+                let advice = advice.as_deref().unwrap_or("Run this command as the node's user");
+                bail!("nothing was changed: cannot read {}: {error}. {advice}", dir.escaped());
+            }
+        };
+    }
+    Ok(has_data)
+}
+
+/// Says that there is nothing to set aside, and where the user's node may be.
+fn no_node_advice(named: Option<&Path>, user: &UserDirs) -> String {
+    let fact = match named {
+        Some(dir) if dir.exists() => format!("{} has no node; check --data-dir", dir.escaped()),
+        Some(dir) => format!("{} does not exist; check --data-dir", dir.escaped()),
+        None => "this user has no node".to_owned(),
+    };
+    let is_hidden_by_sudo = user.is_sudo && named.is_none();
+    let advice = match package_advice(Step::SetAside) {
+        Some(advice) if is_hidden_by_sudo => {
+            format!("{advice}. For a node in your own home directory, leave out sudo")
+        }
+        Some(advice) => advice,
+        None if is_hidden_by_sudo => WayBack::LeaveOutSudo(None).describe(Runner::Terminal),
+        None if named.is_some() => return fact,
+        None => "A node with another data directory needs --data-dir. Otherwise this machine can \
+                 already begin a new ledger, or join a cluster"
+            .to_owned(),
+    };
+    format!("{fact}. {advice}")
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
+use stegcluster_api::advice::PACKAGE_CONFIG;
 use stegcluster_config::Layer;
 use stegcluster_config::nodes::client_addresses;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
@@ -132,10 +133,6 @@ fn note_exposure(server: &Server) {
     });
 }
 
-/// The system-wide config file. `./cluster.yaml` is deliberately ignored, because an attacker could
-/// plant one to capture tokens, secrets and passphrases.
-const SYSTEM_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
-
 fn servers_from_variable() -> anyhow::Result<Option<Servers>> {
     match std::env::var_os(SERVERS_VARIABLE) {
         Some(list) if !list.is_empty() => {
@@ -146,11 +143,14 @@ fn servers_from_variable() -> anyhow::Result<Option<Servers>> {
 }
 
 /// Returns the path of the config file: `flag`, or else the default one, if there is one.
+///
+/// `./cluster.yaml` is deliberately ignored, because an attacker could plant one to capture tokens,
+/// secrets and passphrases.
 pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
     match (flag, std::env::var_os(CONFIG_VARIABLE)) {
         (Some(flag), _) => Some(flag.to_owned()),
         (None, Some(path)) if !path.is_empty() => Some(path.into()),
-        (None, _) if File::open(SYSTEM_CONFIG).is_ok() => Some(SYSTEM_CONFIG.into()),
+        (None, _) if File::open(PACKAGE_CONFIG).is_ok() => Some(PACKAGE_CONFIG.into()),
         (None, _) => None,
     }
 }

@@ -98,6 +98,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         process::exit_with_parent();
     }
     let layers = resolve::read_layers(flags, args.config.as_deref(), environment())?;
+    layers.runner.adopt();
     let mut resolved = resolve::resolve(&layers)?;
     if args.print_config {
         output::print(&resolved.to_yaml());

@@ -92,7 +92,7 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
         seen = cluster.observe(&cluster, timeout);
     }
     if args.json {
-        let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.sentences().join(" "));
+        let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.paragraphs().join(" "));
         output::emit_json(true, &StatusJson { report: &seen.report, diagnosis })?;
     } else {
         print(&seen);
@@ -141,11 +141,11 @@ fn print(seen: &Observations) {
     }
     let Some(diagnosis) = diagnose(seen) else { return };
     if seen.report.status.is_none() {
-        return output::error(&diagnosis.sentences().join(" "));
+        return output::error(&diagnosis.paragraphs().join(" "));
     }
     output::print("\n");
-    for sentence in diagnosis.sentences() {
-        output::print_styled(&term::wrapped(&sentence, width, 2).join("\n"), Style::Warning);
+    for paragraph in diagnosis.paragraphs() {
+        output::print_styled(&term::wrapped(&paragraph, width, 2).join("\n"), Style::Warning);
         output::print("\n");
     }
 }
@@ -159,6 +159,7 @@ mod tests {
     };
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_ops::client::{ClientError, TransportError};
+    use stegcluster_ops::diagnosis::NoSource;
     use stegcluster_ops::health::{self, StatusResult, most_current};
 
     use super::*;
@@ -250,8 +251,15 @@ mod tests {
         assert!(text(&results, WIDTH).contains("Unknown  solo"), "{}", text(&results, WIDTH));
         let statuses = results.iter().flatten().cloned().collect();
         let seen = Observations { statuses, ..Observations::new(assess(&results)) };
-        let sentences = diagnose(&seen).unwrap().sentences();
+        let sentences = diagnose(&seen).unwrap().paragraphs();
         assert_eq!(sentences, ["n2: another node refuses this one: another secret."]);
+    }
+
+    #[test]
+    fn node_that_wants_a_token_is_not_called_unreachable() {
+        let no_source = Some(NoSource::AccessDenied("401".to_owned()));
+        let seen = Observations { no_source, ..Observations::new(assess(&[])) };
+        assert!(render(&seen, WIDTH)[0].0.starts_with("NO ACCESS: "));
     }
 
     #[test]

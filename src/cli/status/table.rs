@@ -6,7 +6,7 @@ use stegcluster_api::cluster::{
 };
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
-use stegcluster_ops::diagnosis::{Absence, Observations};
+use stegcluster_ops::diagnosis::{Absence, NoSource, Observations};
 use stegcluster_ops::health::{Health, address};
 
 use crate::output::term::{Style, wrapped};
@@ -32,6 +32,12 @@ pub(super) fn render(seen: &Observations, width: usize) -> Vec<StyledLine> {
         Health::Conflict => ("CONFLICT", Style::Bad),
         Health::Unreachable => ("UNREACHABLE", Style::Bad),
     };
+    if matches!(seen.no_source, Some(NoSource::AccessDenied(_))) {
+        return vec![(
+            "NO ACCESS: a node responds, but does not show its status".to_owned(),
+            style,
+        )];
+    }
     let Some(status) = &report.status else {
         return vec![(format!("{health}: no server sent its status"), style)];
     };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools as _;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
 use stegcluster_config::{PeerConfig, Start};
@@ -22,7 +23,6 @@ use super::{
 use crate::observe::events::EventKind;
 use crate::peer::PeerError;
 use crate::peer::link::Lane;
-use crate::state::{REFUSED, refusal_warning};
 
 /// The interval between discovery rounds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -104,7 +104,7 @@ impl Bootstrap {
             }
         };
         self.warnings.clear(BOOTSTRAP_WARNING);
-        self.warnings.clear(REFUSED);
+        self.refusal.clear();
         membership
     }
 
@@ -131,7 +131,14 @@ impl Bootstrap {
                 Err(error) => return Err(error),
             };
             if started.elapsed() >= WARN_AFTER {
-                self.warnings.set(BOOTSTRAP_WARNING, format!("this node has not joined yet: {warning}. If that cluster has ended, see `stegcluster start-over --help`"));
+                let warning = format!(
+                    "this node has not joined yet: {warning}. If that cluster has ended, {}",
+                    Step::SetAside(NodeRef {
+                        name: Some(self.config.id.clone()),
+                        dir: Some(self.config.data_dir.clone())
+                    })
+                );
+                self.warnings.set(BOOTSTRAP_WARNING, warning);
             }
             tokio::time::sleep(REFUSED_INTERVAL).await;
         }
@@ -151,9 +158,9 @@ impl Bootstrap {
             progress.update(&present, nodes, started.elapsed());
             // A silence does not end the warning. Among members, only a successful join does.
             if let Some(cause) = refusal {
-                self.warnings.set(REFUSED, refusal_warning(cause));
+                self.refusal.set(cause);
             } else if !present.is_empty() && members.is_empty() {
-                self.warnings.clear(REFUSED);
+                self.refusal.clear();
             }
             let warning = if members.is_empty() {
                 let founder = present.iter().find(|hello| hello.name == *first);
@@ -162,12 +169,12 @@ impl Bootstrap {
                 if *first == self.config.id && votes >= votes_needed(nodes) {
                     return self.found(present).await;
                 }
-                waiting_warning(&missing, nodes, first)
+                waiting_warning(&missing, peers, first)
             } else {
                 *self.awaits.lock() = None;
                 match self.enter(&members).await {
                     Err(BootstrapError::Peer(error)) if error.is_refusal() => {
-                        self.warnings.set(REFUSED, refusal_warning(error));
+                        self.refusal.set(error);
                         self.warnings.clear(BOOTSTRAP_WARNING);
                         tokio::time::sleep(REFUSED_INTERVAL).await;
                         continue;
@@ -349,10 +356,10 @@ fn votes_needed(nodes: usize) -> usize {
     nodes
 }
 
-/// Says what a node waits for while none of the configured `nodes` has a cluster.
+/// Says what a node waits for while none of its `peers` has a cluster.
 fn waiting_warning(
     missing: &BTreeMap<NodeName, Option<String>>,
-    nodes: usize,
+    peers: &[PeerConfig],
     first: &NodeName,
 ) -> String {
     if missing.is_empty() {
@@ -361,13 +368,15 @@ fn waiting_warning(
              each other. Check that all have the same --peers, and that no firewall blocks a Raft port"
         );
     }
-    let with_reason = |(name, cause): (&NodeName, &Option<String>)| match cause {
-        Some(cause) => format!("{name} ({cause})"),
-        None => name.to_string(),
+    let with_reason = |PeerConfig { name, raft_addr, .. }: &PeerConfig| match missing.get(name)? {
+        Some(cause) => Some(format!("{name} ({cause})")),
+        None => Some(format!("{name} (tried at {raft_addr})")),
     };
     format!(
-        "no cluster yet: it forms once all {nodes} configured nodes respond on their Raft ports. \
-         Missing: {}",
-        missing.iter().map(with_reason).join(", ")
+        "no cluster yet: it forms once all {} configured nodes respond on their Raft ports. \
+         Missing: {}. If they run, {}",
+        peers.len() + 1,
+        peers.iter().filter_map(with_reason).join(", "),
+        Step::CompareList
     )
 }

@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, FORMAT, NodeName, RaftId};
-use stegcluster_api::machine::invite_advice;
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir, DataDirError, SECRET_FILE, load_json};
 use stegcluster_platform::auth::SecretText;
@@ -48,7 +48,7 @@ pub use self::message::{BootstrapConfig, Founder, JoinGrant, JoinRequest};
 use crate::observe::events::EventBus;
 use crate::peer::PeerError;
 use crate::peer::link::LinkPool;
-use crate::state::Dismissal;
+use crate::state::{Dismissal, PeerRefusal};
 use crate::view::Member;
 
 /// The cluster could not be formed or joined.
@@ -69,8 +69,9 @@ pub enum BootstrapError {
     /// The listed nodes have a cluster, and this node has neither an invitation nor the secret.
     #[error(
         "{member} is in a cluster that has formed, and a node list admits nobody to it. To join, {}. \
-         To form a new cluster instead, stop all nodes, and run `stegcluster start-over` on each machine",
-        invite_advice(name.as_str())
+         To form a new cluster instead, do this on each machine that has a node: {}",
+        Step::Invite(Some(name.clone())),
+        Step::SetAside(NodeRef::default())
     )]
     NoCredential { name: NodeName, member: NodeName },
 }
@@ -97,6 +98,7 @@ pub struct Bootstrap {
     links: LinkPool,
     events: EventBus,
     warnings: Warnings,
+    refusal: PeerRefusal,
     /// What is on the disk. The lock is held during a write, which must not block the Raft runtime.
     state: Arc<tokio::sync::Mutex<FounderState>>,
     /// See [`message::HelloResponse::awaits`].
@@ -114,10 +116,20 @@ impl Bootstrap {
         links: LinkPool,
         events: EventBus,
         warnings: Warnings,
+        refusal: PeerRefusal,
     ) -> Result<Self, DataDirError> {
         let state: FounderState = datadir.load(BOOTSTRAP_FILE)?.unwrap_or_default();
         let state = Arc::new(state.into());
-        Ok(Self { config, datadir, links, events, warnings, state, awaits: Arc::default() })
+        Ok(Self {
+            config,
+            datadir,
+            links,
+            events,
+            warnings,
+            refusal,
+            state,
+            awaits: Arc::default(),
+        })
     }
 
     /// Applies `change` to the state, and returns once that is durable. Cancel-safe.

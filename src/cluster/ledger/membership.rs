@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, InvitationTerms};
 
@@ -111,10 +112,7 @@ pub enum Change {
 pub enum ChangeError {
     #[error("{0} is not a member of this cluster, and is not invited; see stegcluster status")]
     Unknown(NodeName),
-    #[error(
-        "{0} was removed from this cluster. To admit it, run on a member: stegcluster members add \
-         {0}=HOST:PORT"
-    )]
+    #[error("{0} was removed from this cluster. To admit it, {add}", add = Step::Add(.0.clone()))]
     Removed(NodeName),
     #[error("{0} is the last member of this cluster")]
     LastMember(NodeName),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use http::StatusCode;
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_api::machine::{REJOIN_ADVICE, invite_advice};
 use stegcluster_platform::auth::{InvitationId, KeyKind};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::dns;
@@ -52,7 +52,7 @@ async fn handle(members: &Members, envelope: &Envelope, join: &JoinRequest) -> J
         (Some(raft_id), KeyKind::Cluster) => handler.take_report(envelope, raft_id).await,
         (None, KeyKind::Cluster | KeyKind::Invitation(_)) => handler.grant_id(envelope).await,
         (_, KeyKind::WellKnown) | (Some(_), KeyKind::Invitation(_)) => {
-            let advice = invite_advice(join.name.as_str());
+            let advice = Step::Invite(Some(join.name.clone()));
             Err(Rejection::forbidden(format!(
                 "only an invitation or the secret admits a node; {advice}"
             )))
@@ -82,8 +82,8 @@ fn log_invitation_use(envelope: &Envelope, result: &JoinResult, postponed: &Reje
 
 fn expired(name: &NodeName) -> Rejection {
     Rejection::forbidden(format!(
-        "the invitation for {name} has expired. For a new one, run on a member: stegcluster members \
-         invite {name}"
+        "the invitation for {name} has expired. For a new one, {}",
+        Step::Invite(Some(name.clone()))
     ))
 }
 
@@ -145,8 +145,8 @@ impl JoinHandler<'_> {
             Some(invited) if invited.is_expired() => return Err(expired(name)),
             Some(Membership::Removed) => ChangeError::Removed(name.clone()).to_string(),
             None if !self.is_configured().await => format!(
-                "no member of this cluster has {name} in its --peers. To admit it, run on a \
-                 member: stegcluster members add {name}=HOST:PORT"
+                "no member of this cluster has {name} in its --peers. To admit it, {}",
+                Step::Add(name.clone())
             ),
             None | Some(Membership::Invited { .. } | Membership::Active { .. }) => return Ok(()),
         };
@@ -232,11 +232,10 @@ impl JoinHandler<'_> {
             Some(invited) => format!("this invitation is for {invited}; start with --id {invited}"),
             None if self.is_repeated(table) => return Ok(()),
             None => format!(
-                "this invitation was already used, or was withdrawn or replaced. For a new one, run \
-                 on a member: stegcluster members invite. If this machine was {name} and has lost \
-                 its data, add that name: stegcluster members invite {name}. If somebody else has \
-                 used the invitation, they have the cluster's secret: see \"Revoke a node\" in \
-                 SECURITY.md"
+                "this invitation was already used, or was withdrawn or replaced. If this machine is \
+                 {name}, {}. If somebody else has used the invitation, they have the cluster's \
+                 secret: see \"Revoke a node\" in SECURITY.md",
+                Step::Invite(Some(name.clone()))
             ),
         };
         Err(Rejection::forbidden(reason))
@@ -270,8 +269,9 @@ impl JoinHandler<'_> {
                 return Ok(self.redirect());
             }
             return Err(Rejection::forbidden(format!(
-                "Raft id {raft_id} was not assigned to {}. To repair it, {REJOIN_ADVICE}",
-                join.name
+                "Raft id {raft_id} was not assigned to {}. To repair it, {}",
+                join.name,
+                Step::Rejoin
             )));
         }
 

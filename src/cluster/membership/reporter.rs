@@ -14,7 +14,6 @@ use futures_util::stream::FuturesUnordered;
 use stegcluster_api::ident::{InstanceUuid, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::warnings::Warnings;
 
 use super::table_changes::Members;
 use crate::bootstrap::message::{JoinRequest, JoinResponse};
@@ -22,7 +21,7 @@ use crate::bootstrap::send_join;
 use crate::ledger::membership::IdStatus;
 use crate::observe::events::{EventBus, EventKind};
 use crate::raft::Consensus;
-use crate::state::{Dismissal, NodeState, Place, REFUSED, StateChannel, refusal_warning};
+use crate::state::{Dismissal, NodeState, PeerRefusal, Place, StateChannel};
 use crate::view::LeaderView;
 
 /// A node without a quorum reports at this interval. It is longer than a failover, and well below
@@ -45,8 +44,8 @@ pub struct Reporter {
     pub members: Members,
     /// Tells whether this node has a quorum.
     pub state: StateChannel,
-    /// Gets a warning while another node refuses this one.
-    pub warnings: Warnings,
+    /// Is set while another node refuses this one.
+    pub refusal: PeerRefusal,
     /// Gets an event when this node has joined.
     pub events: EventBus,
 }
@@ -65,7 +64,7 @@ impl Reporter {
                 self.announce_join();
             }
             if self.is_settled() && self.state.get().has_quorum() {
-                self.warnings.clear(REFUSED);
+                self.refusal.clear();
             } else if let Some(dismissal) = self.report(started).await {
                 return dismissal;
             }
@@ -108,7 +107,7 @@ impl Reporter {
                 if tokio::time::timeout(ISOLATED_INTERVAL, regained).await.is_err() {
                     return;
                 }
-                self.warnings.clear(REFUSED);
+                self.refusal.clear();
             }
         };
         let mut views = self.consensus.views();
@@ -138,7 +137,7 @@ impl Reporter {
         while let Some(response) = responses.next().await {
             match response {
                 Ok(JoinResponse::Admitted) => {
-                    self.warnings.clear(REFUSED);
+                    self.refusal.clear();
                     return None;
                 }
                 Ok(response) => dismissal = dismissal.or(response.dismissal()),
@@ -149,7 +148,7 @@ impl Reporter {
         // A silent node may be the one that has refused this node, so the warning outlasts a
         // silence.
         if refusals.is_empty() && !is_any_silent {
-            self.warnings.clear(REFUSED);
+            self.refusal.clear();
         }
         // The other founders of a new cluster learn its secret a moment after this node.
         let is_forming = view.applied == 0 && started.elapsed() < ISOLATED_INTERVAL;
@@ -158,7 +157,7 @@ impl Reporter {
             && !is_forming
             && !self.state.get().has_quorum()
         {
-            self.warnings.set(REFUSED, refusal_warning(cause));
+            self.refusal.set(cause);
         }
         dismissal
     }

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use http::header::HeaderValue;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::KeyKind;
 
@@ -200,8 +201,9 @@ pub enum EnvelopeError {
     WrongMember { from: NodeName, to: RaftId },
     #[error(
         "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses. To \
-         move a node to the other cluster, make a backup of its old one, run `stegcluster \
-         start-over` there, and give it a line from `stegcluster members invite`"
+         move a node to the other cluster, make a backup of its old one. Then {} there, and {}",
+        Step::SetAside(NodeRef::default()),
+        Step::InviteBack(NodeRef::default())
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }

@@ -21,6 +21,7 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, MEMBER_BODIES_BYTES_MAX, NON_MEMBER_BODIES_BYTES_MAX, PEER_BODY_BYTES_MAX,
     PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
 };
+use stegcluster_platform::net::callers::Callers;
 use stegcluster_platform::net::dial::{self, Body};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::net::rejections::RejectionLog;
@@ -141,6 +142,7 @@ struct Route {
 pub struct Routes {
     routes: BTreeMap<&'static str, Route>,
     rejections: RejectionLog,
+    callers: Callers,
     authorizer: Option<Authorizer>,
     member_bodies: BodyBudget,
     non_member_bodies: BodyBudget,
@@ -151,6 +153,7 @@ impl Default for Routes {
         Self {
             routes: BTreeMap::new(),
             rejections: RejectionLog::default(),
+            callers: Callers::default(),
             authorizer: None,
             member_bodies: BodyBudget::new(MEMBER_BODIES_BYTES_MAX),
             non_member_bodies: BodyBudget::new(NON_MEMBER_BODIES_BYTES_MAX),
@@ -193,6 +196,11 @@ impl Routes {
         F: Fn(&Envelope) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
     {
         self.authorizer = Some(Box::new(authorize));
+    }
+
+    /// Reports each request from another cluster to `callers`.
+    pub fn report_callers_to(&mut self, callers: Callers) {
+        self.callers = callers;
     }
 
     /// Exempts the route at `path` from injected network faults.
@@ -246,6 +254,9 @@ impl PeerService {
                 return reject(Rejection::forbidden(error));
             }
             Err(error) => {
+                if matches!(error, EnvelopeError::WrongCluster { .. }) {
+                    routes.callers.record_foreign(caller.addr.ip());
+                }
                 routes.rejections.log(caller.addr, &error);
                 return reject(Rejection::forbidden(error));
             }

@@ -23,7 +23,7 @@ pub(crate) async fn serve(
     let service = routes.into_service(sender, FaultGate::default());
     let listener = net::listen("127.0.0.1:0".parse().unwrap(), "test").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
-    let guard = PortSecurity::Peers(PeerAuth::Open);
+    let guard = PortSecurity::Peers(PeerAuth::Open, Default::default());
     let limits = ServeLimits {
         connections_max: 64,
         buffer_bytes: CLIENT_BUFFER_BYTES,

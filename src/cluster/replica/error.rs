@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_api::machine::{REJOIN_ADVICE, outdated_advice};
-use stegcluster_config::datadir::{DataDirError, is_disk_full, restore_advice};
+use stegcluster_api::advice::{NodeRef, Runner, Step};
+use stegcluster_api::machine::outdated_advice;
+use stegcluster_config::datadir::{DataDirError, is_disk_full};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
-use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::ListenError;
 
 use crate::bootstrap::BootstrapError;
@@ -48,8 +48,8 @@ pub enum NodeError {
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
         "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
-         log, repair the disk, and restart the node. If the disk cannot be repaired, \
-         {REJOIN_ADVICE}", dir.display()
+         log, repair the disk, and restart the node. If the disk cannot be repaired, {}",
+        dir.display(), Step::Rejoin
     )]
     DiskFailed { dir: PathBuf, cause: String },
     /// The node's files were deleted or replaced. It keeps running, for a backup.
@@ -61,17 +61,19 @@ pub enum NodeError {
     MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
     #[error(
-        "{dir}: this node's data is corrupt or lost ({cause}); without peers, it does not start, and \
-         leaves its files alone. {restore}. If only the last writes are missing, `stegcluster recover \
-         --data-dir {dir} --accept-corruption` keeps the rest, but acknowledged records may be lost",
-        restore = restore_advice(dir), dir = dir.display()
+        "{}: this node's data is corrupt or lost ({cause}); without peers, it does not start, and \
+         leaves its files alone. To restore a backup, {}. If only the last writes are missing, you can \
+         keep the rest instead, but acknowledged records may be lost: {}",
+        dir.display(),
+        Step::RestoreBackup(NodeRef::in_dir(dir)),
+        Step::Recover(NodeRef::in_dir(dir), " --accept-corruption")
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.
     #[error(
         "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
-         faulty. Replace the faulty part. Then {REJOIN_ADVICE}",
-        dir.display()
+         faulty. Replace the faulty part. Then {}",
+        dir.display(), Step::Rejoin
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// The node must leave its cluster.
@@ -85,15 +87,19 @@ pub enum NodeError {
 
 /// Returns advice on what to do with a dismissed node's data directory.
 fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
-    let dir = shell_word(&dir.to_string_lossy());
+    let node = NodeRef::in_dir(dir);
     let name = match cause {
-        Dismissal::Outdated { name } => return outdated_advice(name.as_str(), &dir),
+        Dismissal::Outdated { name } => {
+            let node = NodeRef { name: Some(name.clone()), ..node };
+            return outdated_advice(node, Runner::current());
+        }
         Dismissal::Removed => "",
-        Dismissal::Replaced | Dismissal::NameInUse { .. } => ", with another name",
+        Dismissal::Replaced | Dismissal::NameInUse { .. } => ". It then gets another name",
     };
     format!(
-        "To use this machine again, run `stegcluster start-over --data-dir {dir}` here. Then run \
-         stegcluster members invite on a member{name}"
+        "To use this machine again, {} here. Then {}{name}",
+        Step::SetAside(node),
+        Step::Invite(None)
     )
 }
 

@@ -20,6 +20,7 @@ use stegcluster_api::limits;
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::DataDir;
 use stegcluster_platform::auth::PeerAuth;
+use stegcluster_platform::net::callers::Callers;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::serve::ServeLimits;
@@ -43,7 +44,7 @@ use crate::peer::link::LinkPool;
 use crate::peer::routes::Routes;
 use crate::peer_status::PeerStatuses;
 use crate::raft::{self, Consensus, ConsensusCell, TransferError};
-use crate::state::{Dismissal, StateChannel};
+use crate::state::{Dismissal, PeerRefusal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::submit::{ClusterLedger, CodecBacklog, Submitter};
 use crate::view::LeaderView;
@@ -82,6 +83,10 @@ pub struct Replica {
     pub events: EventBus,
     /// The node's current warnings for the operator.
     pub warnings: Warnings,
+    /// Whether another node refuses this one.
+    pub refusal: PeerRefusal,
+    /// Who connects to the Raft port.
+    pub callers: Callers,
     /// Forms or joins a cluster, and responds to other nodes that do so.
     pub bootstrap: Bootstrap,
     contact: LastContact,
@@ -121,12 +126,14 @@ impl Replica {
         links.move_to(Location::at_start(&config));
         let events = EventBus::new(config.id.clone());
         let warnings = Warnings::default();
+        let refusal = PeerRefusal::new(config.id.clone(), warnings.clone());
         let bootstrap = Bootstrap::open(
             Arc::clone(&config),
             Arc::clone(&datadir),
             links.clone(),
             events.clone(),
             warnings.clone(),
+            refusal.clone(),
         )?;
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
@@ -155,6 +162,8 @@ impl Replica {
             state: StateChannel::default(),
             disk,
             warnings,
+            refusal,
+            callers: Callers::default(),
             rt,
             store,
             writer,
@@ -206,6 +215,7 @@ impl Replica {
         membership::mount(routes, &self.members);
         self.submitter().mount(routes);
         let cell = Arc::clone(&self.consensus);
+        routes.report_callers_to(self.callers.clone());
         routes.authorize_with(move |sender| membership::authorize(&cell, sender));
     }
 
@@ -231,7 +241,7 @@ impl Replica {
         let service = routes.into_service(self.links.sender().clone(), self.links.faults().clone());
         let stop = self.rt.token().clone();
         let gate = self.links.faults().clone();
-        let security = PortSecurity::Peers(self.links.trust().clone());
+        let security = PortSecurity::Peers(self.links.trust().clone(), self.callers.clone());
         self.rt.spawn_until_stop("own address", own_address::follow(self.clone()));
         self.rt.spawn("Raft port", async move {
             net::serve::serve(listener, &gate, security, peers, stop, service).await;
@@ -398,7 +408,7 @@ impl Replica {
             consensus,
             members: self.members.clone(),
             state: self.state.clone(),
-            warnings: self.warnings.clone(),
+            refusal: self.refusal.clone(),
             events: self.events.clone(),
         };
         self.dismissed(reporter.run().await)

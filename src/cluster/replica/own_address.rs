@@ -70,13 +70,15 @@ fn better_ip(announced: IpAddr, reached_at: &[IpAddr]) -> Option<IpAddr> {
 /// A node that listens on one address cannot follow its machine. It can still send, so its
 /// followers would keep a leader that they cannot reach.
 async fn watch_listen_address(replica: &Replica, listen: IpAddr) {
+    let mut is_lost = false;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !is_foreign(listen) {
+        let was_lost = std::mem::replace(&mut is_lost, is_foreign(listen));
+        if !is_lost {
             replica.warnings.clear(LOST_ADDRESS_WARNING);
             continue;
         }
-        if !replica.warnings.has(LOST_ADDRESS_WARNING) {
+        if !was_lost {
             replica.links.close_all_idle();
         }
         replica.warnings.set(

@@ -3,11 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{FORMAT, NodeName};
-use stegcluster_api::machine::REJOIN_ADVICE;
-use stegcluster_platform::executable::shell_word;
 
-use super::names::{IDENTITY_FILE, SECRET_FILE};
+use super::names::IDENTITY_FILE;
 
 pub(super) type Result<T> = std::result::Result<T, DataDirError>;
 
@@ -29,8 +28,9 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
-         {REJOIN_ADVICE}. {}", path.display(), restore_advice(path)
+        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, {}. To \
+         restore a backup instead, {}",
+        path.display(), Step::Rejoin, Step::RestoreBackup(NodeRef::in_dir(path))
     )]
     NoIdentity { path: PathBuf },
     #[error(
@@ -49,8 +49,8 @@ pub enum DataDirError {
     OldVersion { path: PathBuf },
     #[error(
         "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
-         {owner} is no longer needed, see `stegcluster start-over --help`",
-        path.display()
+         {owner} is no longer needed, {}",
+        path.display(), Step::SetAside(NodeRef { name: Some(owner.clone()), dir: Some(path.clone()) })
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
     #[error(
@@ -66,27 +66,17 @@ pub enum DataDirError {
     )]
     LessProtection { path: PathBuf, flags: String },
     #[error(
-        "the node in {path} is a member of a cluster, but has no secret, so it does not start. Add \
-         the --cluster-secret-file of the other members, or copy their {SECRET_FILE} into {path}. If no \
-         member has a secret, make one with `openssl rand -hex 32`, and give all of them that file with \
-         --cluster-secret-file",
-        path = path.display()
+        "the node in {} is a member of a cluster, but has no secret, so it does not start. Copy the \
+         secret of another member, and name the copy with --cluster-secret-file. `stegcluster backup \
+         create` on that member says where its secret is. If no member has a secret, make one with \
+         `openssl rand -hex 32`, and give it to all of them with that flag",
+        path.display()
     )]
     NoSecret { path: PathBuf },
     #[error("{} is corrupt: {cause}", path.display())]
     Corrupt { path: PathBuf, cause: String },
     #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
     Io { action: &'static str, path: PathBuf, cause: io::Error },
-}
-
-/// Returns a sentence with the steps that replace the ledger of a single node in `dir` by a backup.
-pub fn restore_advice(dir: &Path) -> String {
-    let dir = shell_word(&dir.to_string_lossy());
-    format!(
-        "To restore a backup, run `stegcluster start-over --data-dir {dir}`, start the node with \
-         `serve --init` and its usual flags, and run `stegcluster backup restore FILE \
-         --cluster-secret-file SECRET` with the old {SECRET_FILE}"
-    )
 }
 
 /// Returns true if a write failed because the disk or the user's quota is full.

@@ -38,7 +38,7 @@ use stegcluster_platform::clock;
 pub use self::copies::{
     START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
 };
-pub use self::error::{DataDirError, is_disk_full, restore_advice};
+pub use self::error::{DataDirError, is_disk_full};
 use self::error::{Result, corrupt, io_error};
 pub use self::identity::Identity;
 use self::identity::parse_identity;

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
-use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster, unreached_advice};
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::{
+    has_leftover_cluster, is_unreached_by_majority, leftover_advice, unreached_advice,
+};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::clock;
@@ -64,29 +68,23 @@ pub enum TransportError {
     Other(String),
 }
 
-/// Returns what to do if only `recover` gives the cluster of `status` a quorum again.
-pub fn recovery_advice(status: &ClusterStatus) -> Option<String> {
-    if !status.needs_recovery() {
-        return None;
-    }
-    Some(format!(
-        "the data of {} seems to be lost, and the other voters are no majority. If so, only \
-         `stegcluster recover` helps: stop a node that has its data, and run that command there",
-        itertools::join(&status.lost_data, ", ")
-    ))
+/// Says what to do if the voters in `lost_data` have lost their data, and the others are no majority.
+pub(crate) fn recovery_advice(lost_data: &[NodeName]) -> String {
+    format!(
+        "the data of {} seems to be lost, and the other voters are no majority. If so, only a \
+         recovery helps: {}",
+        itertools::join(lost_data, ", "),
+        Step::RecoverAnywhere
+    )
 }
 
-/// Says what to do if any of `nodes` runs without its files.
-pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
-    let names: Vec<&str> =
-        nodes.filter(|node| node.is_missing_files()).map(|node| node.id.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "the files of {} were deleted or replaced. Stop no node before `stegcluster backup create \
-             --out FILE` has saved the ledger. Then see \"Missing files\" in operate.md",
-            names.join(", ")
-        )
-    })
+/// Says what to do if these `nodes` run without their files.
+pub(crate) fn missing_files_advice(nodes: &[&NodeName]) -> String {
+    format!(
+        "the files of {} were deleted or replaced. Stop no node before `stegcluster backup create \
+         --out FILE` has saved the ledger. Then see \"Missing files\" in operate.md",
+        itertools::join(nodes, ", ")
+    )
 }
 
 impl ClientError {
@@ -147,9 +145,13 @@ impl ClientError {
 
     /// Explains why the node that sent `status` has no quorum, and what to do.
     pub fn no_quorum(status: &ClusterStatus) -> Self {
-        if let Some(advice) = missing_files_advice(status.nodes.iter()).or(recovery_advice(status))
-        {
-            return Self::NoQuorum { advice };
+        let without_files = status.nodes.iter().filter(|node| node.is_missing_files());
+        let without_files: Vec<&NodeName> = without_files.map(|node| &node.id).collect();
+        if !without_files.is_empty() {
+            return Self::NoQuorum { advice: missing_files_advice(&without_files) };
+        }
+        if status.needs_recovery() {
+            return Self::NoQuorum { advice: recovery_advice(&status.lost_data) };
         }
         let is_formed = status.cluster_uuid.is_some();
         let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
@@ -160,7 +162,8 @@ impl ClientError {
         let needed = all / 2 + 1;
         let count = status.quorum_count();
         let advice = if has_leftover_cluster(status) {
-            format!("a data directory belongs to another cluster; {LEFTOVER_ADVICE}")
+            let node = NodeRef { name: status.node.clone(), dir: None };
+            format!("a data directory belongs to another cluster; {}", leftover_advice(node))
         } else if let Some(node) = status.nodes.iter().find(|node| !node.cut_links.is_empty()) {
             let id = &node.id;
             format!(
@@ -171,8 +174,10 @@ impl ClientError {
                 "{count}. The node at a member's address refuses this one; `stegcluster status` says why. \
                  Start any member that is down"
             )
-        } else if let Some(advice) = unreached_advice(status) {
-            advice
+        } else if is_unreached_by_majority(status)
+            && let Some(own) = status.own()
+        {
+            unreached_advice(own)
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
             "this node has not joined its cluster yet; `stegcluster status` says why".to_owned()
         } else if is_formed
@@ -189,13 +194,14 @@ impl ClientError {
                 .to_owned()
         } else if is_formed {
             format!(
-                "{count}. Start or reconnect {names}. If their disks are lost, only \
-                 `stegcluster recover` helps"
+                "{count}. Start or reconnect {names}. Only if their disks are lost, {}",
+                Step::RecoverAnywhere
             )
         } else {
             format!(
-                "{count}. Start {names}. For a trial on one machine, stop \
-                 this node, and run `stegcluster serve --local 3`"
+                "{count}. Start {names}. If they run, `stegcluster status` says what is wrong. For a \
+                 trial on one machine, stop this node, and {}",
+                Step::LocalTrial
             )
         };
         Self::NoQuorum { advice }

@@ -26,7 +26,8 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
+pub use error::{ClientError, RetryError, TransportError};
+pub(crate) use error::{missing_files_advice, recovery_advice};
 pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUTS};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Provenance, Server, Servers};

@@ -8,24 +8,35 @@ mod text;
 
 use itertools::Itertools as _;
 use stegcluster_api::admin::FaultAction;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus, ObstacleKind};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{has_leftover_cluster, unreached_advice};
+use stegcluster_api::machine::{has_leftover_cluster, is_unreached_by_majority};
 
-pub use self::observations::{Absence, ClientPort, Observations};
-use crate::client::{missing_files_advice, recovery_advice};
+pub use self::observations::{Absence, ClientPort, FailedLink, NoSource, Observations};
+use crate::client::ClientError;
 use crate::health::{Health, have_diverged};
 
 /// A problem of the cluster. The variants are in the order in which [`diagnose`] looks for them, so
 /// a cause comes before its effects.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Diagnosis<'a> {
-    /// A text that other commands show too, with the cause and its remedy.
-    Shared(String),
-    /// The nodes that respond have different cluster UUIDs.
-    DifferentClusters,
+    /// No trusted node has sent a status.
+    NoSource {
+        /// Why not.
+        cause: &'a NoSource,
+        /// False if the table shows what other devices claim.
+        is_verified: bool,
+    },
+    /// These nodes run, but their files were deleted or replaced.
+    MissingFiles(Vec<&'a NodeName>),
+    /// The node at this member's address belongs to another cluster, and so has another ledger.
+    OtherCluster(&'a NodeName),
+    /// The nodes that respond have different cluster UUIDs. Each list has the own rows of the nodes
+    /// of one cluster.
+    DifferentClusters(Vec<Vec<&'a NodeStatus>>),
     /// A node's data directory belongs to another cluster, whose nodes all ran on one machine.
-    LeftoverCluster,
+    LeftoverCluster(&'a NodeName),
     /// A fault from `/admin/faults` is still in effect.
     InjectedFault {
         /// The first running node that has a fault.
@@ -33,6 +44,8 @@ pub enum Diagnosis<'a> {
         /// Its faults. Never empty.
         faults: &'a [FaultAction],
     },
+    /// These voters have lost their data, and the others are no majority.
+    NeedsRecovery(&'a [NodeName]),
     /// A node says what keeps it from working with the others.
     Obstacle {
         /// The node that reports the obstacle.
@@ -53,6 +66,16 @@ pub enum Diagnosis<'a> {
         /// The problem. Never `Healthy`.
         condition: NodeCondition,
     },
+    /// The cluster has not formed, because some nodes do not reach each other. The usual cause is a
+    /// wrong address in a node list.
+    NotFormed {
+        /// What would be wrong if all addresses were right.
+        problem: Box<Self>,
+        /// The links that fail, with the addresses that were tried.
+        links: Vec<FailedLink<'a>>,
+        /// What a node that hears from no other one suspects.
+        guess: Option<&'a str>,
+    },
     /// Something responds at this member's address, but not as that member.
     Foreign(&'a NodeStatus),
     /// These nodes accept connections, but do not respond.
@@ -70,6 +93,8 @@ pub enum Diagnosis<'a> {
     Stopped {
         /// The nodes that are down.
         nodes: Vec<&'a NodeName>,
+        /// How to start them.
+        start: Step,
         /// What helps if they never come back.
         loss: Loss,
     },
@@ -81,12 +106,9 @@ pub enum Diagnosis<'a> {
         loss: Loss,
     },
     /// One node cannot reach another, although both run.
-    BrokenLink {
-        /// The node whose requests fail.
-        from: &'a NodeName,
-        /// The node that it cannot reach.
-        to: &'a NodeStatus,
-    },
+    BrokenLink(FailedLink<'a>),
+    /// This node reaches a working majority, but has no quorum.
+    Unreached(&'a NodeStatus),
     /// The nodes reach each other, but have no working leader.
     NoLeader,
     /// This node is still catching up with the leader.
@@ -107,7 +129,7 @@ pub enum Diagnosis<'a> {
     /// This host gets no status from a member that the other nodes reach.
     ClientPortClosed(&'a NodeStatus),
     /// The error of a server that the user has named, and that is no member.
-    StrayServer(String),
+    StrayServer(&'a ClientError),
     /// Members were not asked. This has the value for `--servers`.
     NeedsToken(&'a str),
 }
@@ -127,36 +149,39 @@ pub enum Loss {
 
 /// Returns the most important problem in `seen`, or `None` if there is nothing to say.
 pub fn diagnose(seen: &Observations) -> Option<Diagnosis<'_>> {
-    if let Some(text) = &seen.no_source {
-        return Some(Diagnosis::Shared(text.clone()));
+    if let Some(cause) = &seen.no_source {
+        return Some(Diagnosis::NoSource { cause, is_verified: seen.report.verified });
     }
     let status = seen.report.status.as_ref()?;
     known_cause(seen, status)
-        .or_else(|| absent_nodes(seen, status))
+        .or_else(|| missing_links(seen, status))
         .or_else(|| unsettled(seen, status))
         .or_else(|| notice(seen, status))
 }
 
 /// Looks for a cause that a node reports, or that the statuses prove.
 fn known_cause<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
-    if let Some(advice) = missing_files_advice(status.nodes.iter()) {
-        return Some(Diagnosis::Shared(advice));
+    let without_files = status.nodes.iter().filter(|node| node.is_missing_files());
+    let without_files = without_files.map(|node| &node.id).collect_vec();
+    if !without_files.is_empty() {
+        return Some(Diagnosis::MissingFiles(without_files));
     }
     if !seen.statuses.iter().filter_map(|it| it.cluster_uuid).all_equal() {
-        return Some(Diagnosis::DifferentClusters);
+        return Some(match second_ledger(seen) {
+            Some(node) => Diagnosis::OtherCluster(node),
+            None => Diagnosis::DifferentClusters(nodes_by_cluster(seen)),
+        });
     }
-    if seen.statuses.iter().any(has_leftover_cluster) {
-        return Some(Diagnosis::LeftoverCluster);
+    if let Some(leftover) = seen.statuses.iter().find(|status| has_leftover_cluster(status)) {
+        return Some(Diagnosis::LeftoverCluster(leftover.node.as_ref()?));
     }
     let own_rows = seen.all_statuses().filter_map(ClusterStatus::own);
     let mut running = own_rows.chain(status.nodes.iter().filter(|node| node.responds));
     if let Some(node) = running.find(|node| !node.faults.is_empty()) {
         return Some(Diagnosis::InjectedFault { node: &node.id, faults: &node.faults });
     }
-    if !status.quorum
-        && let Some(advice) = recovery_advice(status)
-    {
-        return Some(Diagnosis::Shared(advice));
+    if !status.quorum && status.needs_recovery() {
+        return Some(Diagnosis::NeedsRecovery(&status.lost_data));
     }
     if let Some(obstacle) = obstacle(seen, ObstacleKind::Known) {
         return Some(obstacle);
@@ -178,6 +203,23 @@ fn known_cause<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<
     Some(Diagnosis::Unhealthy { node, condition })
 }
 
+fn nodes_by_cluster(seen: &Observations) -> Vec<Vec<&NodeStatus>> {
+    let nodes = seen.statuses.iter().filter_map(|it| Some((it.cluster_uuid?, it.own()?)));
+    let clusters = nodes.sorted_by_key(|(_, node)| &node.id).into_group_map().into_values();
+    clusters.sorted_by(|a, b| a[0].id.cmp(&b[0].id)).collect()
+}
+
+/// Returns a node that runs alone, although a working cluster has a member with its name.
+fn second_ledger(seen: &Observations) -> Option<&NodeName> {
+    let is_member_elsewhere = |name: &&NodeName| {
+        let mut clusters = seen.statuses.iter().filter(|it| it.quorum && it.nodes.len() > 1);
+        clusters.any(|cluster| cluster.nodes.iter().any(|node| node.id == **name))
+    };
+    let singles =
+        seen.statuses.iter().filter(|it| it.cluster_uuid.is_some() && it.nodes.len() == 1);
+    singles.filter_map(|single| single.node.as_ref()).find(is_member_elsewhere)
+}
+
 /// Returns true if `condition` explains why a node is absent.
 fn stops_a_node(condition: NodeCondition) -> bool {
     use NodeCondition::{CorruptDisk, FailedDisk, FullDisk, StuckDisk, StuckRuntime};
@@ -192,12 +234,43 @@ fn obstacle(seen: &Observations, kind: ObstacleKind) -> Option<Diagnosis<'_>> {
     })
 }
 
-/// Explains why members do not reach each other.
+/// Explains why nodes do not reach each other.
+fn missing_links<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
+    let problem = absent_nodes(seen, status)?;
+    // A node that hears nothing from any other knows more about its network.
+    let guess = match &problem {
+        Diagnosis::Silent { nodes, .. } if nodes.len() + 1 == status.nodes.len() => {
+            obstacle(seen, ObstacleKind::Guessed)
+        }
+        _ => None,
+    };
+    if status.cluster_uuid.is_some() || matches!(problem, Diagnosis::Frozen(_)) {
+        return Some(guess.unwrap_or(problem));
+    }
+    let absent = status.nodes.iter().filter(|node| seen.absence(node).is_some());
+    let mut links = absent.filter_map(|node| seen.failed_link_to(&node.id)).collect_vec();
+    if links.is_empty() {
+        links.extend(seen.broken_link());
+    }
+    let guess = match guess {
+        Some(Diagnosis::Obstacle { text, .. }) => Some(text),
+        _ => None,
+    };
+    Some(Diagnosis::NotFormed { problem: Box::new(problem), links, guess })
+}
+
+/// Returns the most telling way in which a node is absent, or else a broken link.
 fn absent_nodes<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagnosis<'a>> {
     let with = |absence| status.nodes.iter().filter(move |it| seen.absence(it) == Some(absence));
     let names = |absence| with(absence).map(|node| &node.id).collect_vec();
     if let Some(node) = with(Absence::Foreign).next() {
-        return Some(Diagnosis::Foreign(node));
+        let has_other_cluster = status.cluster_uuid.is_some()
+            && seen.client_ports.get(&node.id) == Some(&ClientPort::OtherCluster);
+        return Some(if has_other_cluster {
+            Diagnosis::OtherCluster(&node.id)
+        } else {
+            Diagnosis::Foreign(node)
+        });
     }
     let frozen = names(Absence::Frozen);
     if !frozen.is_empty() {
@@ -212,19 +285,26 @@ fn absent_nodes<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option
         return Some(Diagnosis::Blocked { nodes: blocked, ports, stopped });
     }
     if !stopped.is_empty() {
-        return Some(Diagnosis::Stopped { loss: loss(status, &stopped), nodes: stopped });
+        let (start, loss) = (start_step(status, &stopped), loss(status, &stopped));
+        return Some(Diagnosis::Stopped { nodes: stopped, start, loss });
     }
     let silent = names(Absence::Silent);
     if !silent.is_empty() {
-        // A node that hears nothing from any other knows more about its network.
-        let is_alone = silent.len() + 1 == status.nodes.len();
-        if is_alone && let Some(guess) = obstacle(seen, ObstacleKind::Guessed) {
-            return Some(guess);
-        }
         return Some(Diagnosis::Silent { loss: loss(status, &silent), nodes: silent });
     }
-    let (from, to) = seen.broken_link()?;
-    Some(Diagnosis::BrokenLink { from, to })
+    seen.broken_link().map(Diagnosis::BrokenLink)
+}
+
+/// Returns how to start the `stopped` nodes.
+fn start_step(status: &ClusterStatus, stopped: &[&NodeName]) -> Step {
+    let names = stopped.iter().copied().cloned().collect();
+    if status.cluster_uuid.is_none() {
+        Step::StartWithList(names)
+    } else if status.nodes.iter().map(|node| &node.ip).all_unique() {
+        Step::Start(names)
+    } else {
+        Step::StartOnOneMachine(names.iter().map(NodeRef::named).collect())
+    }
 }
 
 fn loss(status: &ClusterStatus, absent: &[&NodeName]) -> Loss {
@@ -260,10 +340,8 @@ fn unsettled<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Di
     }
     if seen.report.health == Health::NoQuorum {
         // The members that need a token have not said whom they reach.
-        if seen.servers_for_token.is_some()
-            && let Some(advice) = unreached_advice(status)
-        {
-            return Some(Diagnosis::Shared(advice));
+        if seen.servers_for_token.is_some() && is_unreached_by_majority(status) {
+            return status.own().map(Diagnosis::Unreached);
         }
         return Some(Diagnosis::NoLeader);
     }
@@ -293,7 +371,7 @@ fn notice<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<Diagn
         return Some(Diagnosis::ClientPortClosed(node));
     }
     if let Some(error) = &seen.stray_server {
-        return Some(Diagnosis::StrayServer(error.to_string()));
+        return Some(Diagnosis::StrayServer(error));
     }
     seen.servers_for_token.as_deref().map(Diagnosis::NeedsToken)
 }

@@ -8,6 +8,7 @@ use stegcluster_api::ident::NodeName;
 
 use crate::client::{ClientError, TransportError};
 use crate::health::HealthReport;
+use crate::own_node::OwnNode;
 
 /// What the client port of a member did with a request from this host.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,6 +16,8 @@ pub enum ClientPort {
     /// A node responds: with the status of that member, or with an error, such as a missing token.
     /// Any device may have sent that status, so none of its texts is shown.
     Responds(Option<Box<ClusterStatus>>),
+    /// A node of another cluster responds. Any device may claim that.
+    OtherCluster,
     /// Another node or program responds.
     Foreign,
     /// The connection is refused.
@@ -55,13 +58,42 @@ pub enum Absence {
     Silent,
 }
 
+/// Why no trusted node has sent a status.
+#[derive(Debug, Clone, PartialEq)]
+pub enum NoSource {
+    /// The user has named no server, and no node runs on this host.
+    NoNode(OwnNode),
+    /// The user's own node does not respond.
+    OwnNodeDown(OwnNode),
+    /// The servers that the user has named do not respond.
+    NoResponse {
+        /// The error of each server.
+        errors: Vec<ClientError>,
+        /// The `HOST:PORT` of a node that runs on this host, and was not asked.
+        unasked_node: Option<String>,
+    },
+    /// A node wants a token, or another one. The text is its error.
+    AccessDenied(String),
+    /// Something responds, but with this error instead of a status.
+    Unusable(String),
+}
+
+/// A request to a member's Raft port that has failed.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct FailedLink<'a> {
+    /// The node that has sent the request.
+    pub from: &'a NodeName,
+    /// What that node says about the member. It has the address that was really tried.
+    pub to: &'a NodeStatus,
+}
+
 /// Everything that a diagnosis is made from.
 #[derive(Debug)]
 pub struct Observations {
     /// The cluster's health, and the merged status of its nodes.
     pub report: HealthReport,
-    /// If no trusted node has sent a status: why not, and what to do.
-    pub no_source: Option<String>,
+    /// `None` if a trusted node has sent a status.
+    pub no_source: Option<NoSource>,
     /// The statuses in `report`.
     pub statuses: Vec<ClusterStatus>,
     /// The members that are not in `statuses`, unless they were not asked.
@@ -129,10 +161,21 @@ impl Observations {
             .filter(move |(from, row)| **from != row.id && is_running(row))
     }
 
-    /// Returns a node that cannot reach a member that runs, and that member.
-    pub fn broken_link(&self) -> Option<(&NodeName, &NodeStatus)> {
-        let (from, row) = self.links().find(|(_, row)| is_unreached(row))?;
-        Some((from, self.members().iter().find(|member| member.id == row.id)?))
+    /// Returns a link on which a node cannot reach a member that runs.
+    pub fn broken_link(&self) -> Option<FailedLink<'_>> {
+        let (from, to) = self.links().find(|(_, row)| is_unreached(row))?;
+        Some(FailedLink { from, to })
+    }
+
+    /// Returns the first failed link to the member `name`.
+    pub(super) fn failed_link_to(&self, name: &NodeName) -> Option<FailedLink<'_>> {
+        self.all_statuses().find_map(|status| {
+            let has_failed = |row: &&NodeStatus| row.id == *name && !row.responds;
+            Some(FailedLink {
+                from: status.node.as_ref()?,
+                to: status.nodes.iter().find(has_failed)?,
+            })
+        })
     }
 
     /// Returns true if requests to the Raft port of `name` fail, and none is known to arrive.
@@ -169,7 +212,7 @@ impl Observations {
             (_, Some(LinkFailure::Rejected)) => Absence::Foreign,
             (Some(ClientPort::Refuses), _) | (_, Some(LinkFailure::Refused)) => Absence::Stopped,
             (Some(ClientPort::Hangs), _) => Absence::Frozen,
-            (Some(ClientPort::Foreign), _) => Absence::Foreign,
+            (Some(ClientPort::Foreign | ClientPort::OtherCluster), _) => Absence::Foreign,
             _ => Absence::Silent,
         })
     }

@@ -1,9 +1,8 @@
-//! Tests which problem `status` names, and how long its text gets.
+//! Tests which problem `status` names.
 
 use stegcluster_api::cluster::{LinkFailure, NodeMode, Obstacle, Role};
 use stegcluster_api::ident::ClusterUuid;
 
-use super::text::SENTENCES_MAX;
 use super::*;
 use crate::health::{self, StatusResult};
 
@@ -50,7 +49,7 @@ fn observed(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> Observa
 }
 
 fn text(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> String {
-    diagnose(&observed(statuses, ports)).map_or(String::new(), |it| it.sentences().join(" "))
+    diagnose(&observed(statuses, ports)).map_or(String::new(), |it| it.paragraphs().join(" "))
 }
 
 fn responds(status: ClusterStatus) -> ClientPort {
@@ -91,7 +90,7 @@ fn only_a_node_whose_machine_refuses_connections_is_to_be_started() {
         let others = ["n1", "n2"].map(|own| status(own, &[("n3", raft_port)]));
         let text = text(&others, &[("n3", client_port)]);
         assert_begins(&text, start);
-        assert_eq!(text.contains("Start"), start == "n3 is down", "{text}");
+        assert_eq!(text.contains("To start"), start == "n3 is down", "{text}");
     }
 }
 
@@ -174,47 +173,75 @@ fn unverified_status_supplies_no_text_and_no_advice_to_replace_a_node() {
 }
 
 #[test]
-fn no_diagnosis_needs_more_than_three_sentences() {
-    let node = &name("n1");
-    let row = NodeStatus {
-        last_error: Some("One. Two. Three".to_owned()),
-        link_failure: Some(LinkFailure::Rejected),
-        ..NodeStatus::unknown(node.clone(), "10.0.0.1:8081", "10.0.0.1:5001")
+fn node_without_data_advises_no_recovery_while_the_others_are_a_majority() {
+    let mut wiped = status("n3", &[("n1", LinkFailure::Refused)]);
+    wiped.quorum = false;
+    wiped.nodes.iter_mut().for_each(|node| node.voter = false);
+    wiped.lost_data = vec![name("n3")];
+    assert!(!wiped.needs_recovery());
+    assert_begins(&text(&[wiped.clone()], &[]), "n1 is down");
+    wiped.lost_data.push(name("n2"));
+    assert!(text(&[wiped], &[]).contains("only a recovery helps"));
+}
+
+#[test]
+fn text_of_a_node_is_shown_whole() {
+    let mut own = status("n1", &[]);
+    let long = ["A sentence"; 9].join(". ");
+    own.obstacle = Some(Obstacle { kind: ObstacleKind::Known, text: long.clone() });
+    assert_eq!(text(&[own], &[]), format!("n1: {long}."));
+}
+
+#[test]
+fn stopped_member_is_started_without_a_flag_that_begins_a_ledger() {
+    let mut own = status("n1", &[("n3", LinkFailure::Refused)]);
+    let ports = [("n3", ClientPort::Refuses)];
+    let on_one_machine = text(std::slice::from_ref(&own), &ports);
+    assert!(on_one_machine.ends_with("run `stegcluster serve --id n3`."), "{on_one_machine}");
+    for (node, number) in own.nodes.iter_mut().zip(1..) {
+        node.ip = format!("10.0.0.{number}");
+    }
+    let on_three = text(&[own], &ports);
+    assert!(on_three.ends_with("run `stegcluster serve` on its machine."), "{on_three}");
+}
+
+#[test]
+fn member_that_responds_as_another_cluster_is_to_be_invited() {
+    let own = status("n1", &[("n3", LinkFailure::Rejected)]);
+    let mut single = status("n3", &[]);
+    single.cluster_uuid = Some(ClusterUuid(uuid::Uuid::max()));
+    single.nodes.drain(..2);
+    let unverified = text(std::slice::from_ref(&own), &[("n3", ClientPort::OtherCluster)]);
+    // If the user has named both, either may be the most current one.
+    for text in [unverified, text(&[own.clone(), single.clone()], &[]), text(&[single, own], &[])] {
+        assert_begins(&text, "The node at the address of n3 belongs to another cluster");
+        assert!(text.find("start-over").unwrap() < text.find("members invite n3").unwrap());
+    }
+}
+
+#[test]
+fn cluster_that_does_not_form_is_sent_to_its_list_with_the_address_that_was_tried() {
+    use LinkFailure::{Refused, Rejected, Silent};
+    let unformed = |own, failures: &[_]| {
+        let mut status = ClusterStatus { cluster_uuid: None, ..status(own, failures) };
+        (status.quorum, status.leader_id) = (false, None);
+        for node in status.nodes.iter_mut().filter(|node| !node.responds) {
+            node.ip = "10.0.0.11".to_owned();
+        }
+        status
     };
-    let nodes = || vec![node; 2];
-    let mut all = vec![
-        Diagnosis::DifferentClusters,
-        Diagnosis::LeftoverCluster,
-        Diagnosis::InjectedFault { node, faults: &[FaultAction::Isolate, FaultAction::Pause] },
-        Diagnosis::Obstacle { node, text: "One. Two. Three" },
-        Diagnosis::DivergedLedgers,
-        Diagnosis::TwoLeaders,
-        Diagnosis::LostData(node),
-        Diagnosis::Foreign(&row),
-        Diagnosis::Frozen(nodes()),
-        Diagnosis::Blocked { nodes: nodes(), ports: vec![1, 2], stopped: nodes() },
-        Diagnosis::BrokenLink { from: node, to: &row },
-        Diagnosis::NoLeader,
-        Diagnosis::CatchingUp(node),
-        Diagnosis::Settling,
-        Diagnosis::Warning { text: "One. Two", others: 2 },
-        Diagnosis::MixedVersions(vec!["0.5.0", "0.6.0"]),
-        Diagnosis::Invited(node),
-        Diagnosis::ClientPortClosed(&row),
-        Diagnosis::StrayServer("an error".to_owned()),
-        Diagnosis::NeedsToken("10.0.0.1"),
-    ];
-    for loss in [Loss::NoAdvice, Loss::ShortenList, Loss::LocalTrial, Loss::Recover] {
-        all.push(Diagnosis::Stopped { nodes: nodes(), loss });
-        all.push(Diagnosis::Silent { nodes: nodes(), loss });
+    for failure in [Silent, Refused, Rejected] {
+        let mistyped = unformed("n2", &[("n1", failure)]);
+        let mut texts = vec![text(std::slice::from_ref(&mistyped), &[])];
+        if failure != Rejected {
+            // On n3, and on n1 while n3 is off.
+            texts.push(text(&[unformed("n3", &[])], &[("n2", responds(mistyped.clone()))]));
+            texts.push(text(&[unformed("n1", &[]), mistyped], &[]));
+        }
+        for text in texts {
+            let advice = text.split_once("First ").map(|(_, advice)| advice).unwrap_or_default();
+            assert_begins(advice, "compare the addresses in the node list");
+            assert!(text.contains("n1 at 10.0.0.11:5001") && !text.contains("MTU"), "{text}");
+        }
     }
-    use NodeCondition::*;
-    let conditions = [SlowDisk, FullDisk, FailedDisk, CorruptDisk, NotReplicating, StuckRuntime];
-    all.extend(conditions.map(|condition| Diagnosis::Unhealthy { node, condition }));
-    for diagnosis in all {
-        assert_eq!(diagnosis.sentences().join(" "), diagnosis.text() + ".", "nothing is cut");
-    }
-    let long = Diagnosis::Shared(["A sentence"; 9].join(". "));
-    assert_eq!(long.sentences(), ["A sentence."; SENTENCES_MAX]);
-    assert_eq!(SENTENCES_MAX, 3);
 }

@@ -1,129 +1,170 @@
-//! Words a [`Diagnosis`]: the cause, and then what helps. Begin with [`Diagnosis::sentences`].
+//! Words a [`Diagnosis`]: the cause, and then what helps. Begin with [`Diagnosis::paragraphs`].
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{LinkFailure, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_api::machine::{LEFTOVER_ADVICE, MTU_ADVICE};
+use stegcluster_api::machine::{MTU_ADVICE, leftover_advice, unreached_advice};
 
-use super::{Diagnosis, Loss};
+use super::{ClientPort, Diagnosis, FailedLink, Loss, NoSource};
+use crate::client::{missing_files_advice, recovery_advice};
 use crate::health::address;
+use crate::own_node::not_found;
 
-pub(super) const SENTENCES_MAX: usize = 3;
+const SEE_DIVERGED: &str = "Keep all data directories, and see \"Diverged ledgers\" in operate.md";
+
+/// The parts of a text about nodes that do not reach each other, each without its full stop.
+struct LinkText {
+    fact: String,
+    /// A command to the reader, which begins with a small letter.
+    remedy: String,
+    /// What else may be necessary.
+    postscript: Option<String>,
+}
 
 impl Diagnosis<'_> {
-    /// Returns at most three sentences, each with its full stop. A longer text from a node is cut.
-    pub fn sentences(&self) -> Vec<String> {
-        let text = self.text();
-        text.split(". ").take(SENTENCES_MAX).map(|sentence| format!("{sentence}.")).collect()
+    /// Returns the cause, and then what helps. Each paragraph ends with a full stop. A text from a
+    /// node is one paragraph, as it is.
+    pub fn paragraphs(&self) -> Vec<String> {
+        self.parts().into_iter().map(|part| part + ".").collect()
     }
 
-    /// Returns the whole text, without the last full stop.
-    pub(super) fn text(&self) -> String {
+    fn parts(&self) -> Vec<String> {
         match self {
-            Self::Shared(text) => text.clone(),
-            Self::DifferentClusters => "The nodes that respond belong to different clusters. Name \
-                                        the nodes of only one with --servers"
-                .to_owned(),
-            Self::LeftoverCluster => format!(
-                "A node's data directory belongs to another cluster, whose nodes all ran on one \
-                 machine; {LEFTOVER_ADVICE}"
-            ),
-            Self::InjectedFault { node, faults } => format!(
-                "{node} has the injected fault {}. To end it, press Restore in the dashboard, or \
-                 POST /admin/faults/end on {node} with an admin token",
-                faults.iter().unique_by(ToString::to_string).join(" and ")
-            ),
-            Self::Obstacle { node, text } => format!("{node}: {text}"),
+            Self::NoSource { cause, is_verified } => no_source(cause, *is_verified),
+            Self::MissingFiles(nodes) => vec![missing_files_advice(nodes)],
+            Self::OtherCluster(node) => other_cluster(node),
+            Self::DifferentClusters(clusters) => vec![
+                format!(
+                    "The nodes that respond belong to different clusters, each with its own ledger: {}",
+                    clusters.iter().map(|nodes| ledger_size(nodes)).join("; ")
+                ),
+                "Name the nodes of only one with --servers".into(),
+                format!(
+                    "If they should be one cluster, choose the ledger to keep. For each other node, \
+                     make a backup with --servers and its address, and {}",
+                    Step::SetAside(NodeRef::default())
+                ),
+                format!(
+                    "A node with a secret file then joins when it starts. For any other, {}",
+                    Step::InviteBack(NodeRef::default())
+                ),
+            ],
+            Self::LeftoverCluster(node) => vec![format!(
+                "The data directory of {node} belongs to another cluster, whose nodes all ran on one \
+                 machine; {}",
+                leftover_advice(NodeRef::named(node))
+            )],
+            Self::InjectedFault { node, faults } => vec![
+                format!(
+                    "{node} has the injected fault {}",
+                    faults.iter().unique_by(ToString::to_string).join(" and ")
+                ),
+                format!(
+                    "To end it, press Restore in the dashboard, or POST /admin/faults/end on {node} \
+                     with an admin token"
+                ),
+            ],
+            Self::NeedsRecovery(lost_data) => vec![recovery_advice(lost_data)],
+            Self::Obstacle { node, text } => vec![format!("{node}: {text}")],
             Self::DivergedLedgers => {
-                "The nodes' ledgers have diverged. Keep all data directories, \
-                                      and see \"Diverged ledgers\" in operate.md"
-                    .to_owned()
+                vec!["The nodes' ledgers have diverged".into(), SEE_DIVERGED.into()]
             }
-            Self::TwoLeaders => {
-                "Two nodes lead in the same term, so their ledgers may differ. Keep \
-                                 all data directories, and see \"Diverged ledgers\" in operate.md"
-                    .to_owned()
-            }
-            Self::LostData(node) => format!(
-                "{node} seems to have lost its data. To bring it back, run `stegcluster members \
-                 invite {node}`"
-            ),
+            Self::TwoLeaders => vec![
+                "Two nodes lead in the same term, so their ledgers may differ".into(),
+                SEE_DIVERGED.into(),
+            ],
+            Self::LostData(node) => vec![
+                format!("{node} seems to have lost its data"),
+                format!("To bring it back, {}", invite(node)),
+            ],
             Self::Unhealthy { node, condition } => {
-                format!("{node} reports a problem: {condition}. {}", remedy(*condition))
+                vec![format!("{node} reports a problem: {condition}"), remedy(*condition).into()]
             }
-            Self::Foreign(node) => foreign(node),
-            Self::Frozen(nodes) => format!(
-                "{} frozen or overloaded: connections are accepted, but get no response. Resume {} \
-                 with `kill -CONT`, or restart it",
-                subject(nodes, "is", "are"),
-                plural(nodes, "its process", "each process")
-            ),
-            Self::Blocked { nodes, ports, stopped } => blocked(nodes, ports, stopped),
-            Self::Stopped { nodes, loss } => format!(
-                "{} down: nothing listens on {} ports. Start {} with its usual `stegcluster serve` \
-                 command{}",
-                subject(nodes, "is", "are"),
-                plural(nodes, "its", "their"),
-                plural(nodes, "it", "each"),
-                last_resort(nodes, *loss)
-            ),
-            Self::Silent { nodes, loss } => format!(
-                "{} silent on both ports, so it is unknown whether {}: {} may be off, have another \
-                 address, or be behind a firewall. To find out, run `stegcluster status` there{}",
-                subject(nodes, "is", "are"),
-                plural(nodes, "it runs", "they run"),
-                plural(nodes, "its machine", "their machines"),
-                last_resort(nodes, *loss)
-            ),
-            Self::BrokenLink { from, to } => format!(
-                "{from} cannot reach {} at {}, although both run. First let TCP port {} through \
-                 the firewalls between their machines; {MTU_ADVICE}",
-                to.id,
-                address(to, to.raft_port),
-                to.raft_port
-            ),
-            Self::NoLeader => {
-                "The nodes reach each other, but have no working leader yet. Try again \
-                               in a few seconds. If this lasts, their logs say why; on a very slow \
-                               network, restart all with `stegcluster serve --timings wan`"
-                    .to_owned()
+            Self::NotFormed { problem, links, guess } => not_formed(problem, links, *guess),
+            Self::Foreign(node) => {
+                let LinkText { fact, remedy, .. } = foreign(node);
+                let lost = format!("If {} has lost its data, {}", node.id, invite(&node.id));
+                vec![fact, format!("To find out why, {remedy}"), lost]
             }
-            Self::CatchingUp(node) => {
-                format!("{node} is catching up with the leader. Wait until its lag is 0")
+            Self::Frozen(nodes) => vec![
+                format!(
+                    "{} frozen or overloaded: connections are accepted, but get no response",
+                    subject(nodes, "is", "are")
+                ),
+                format!(
+                    "Resume {} with `kill -CONT`, or restart it",
+                    plural(nodes, "its process", "each process")
+                ),
+            ],
+            Self::Blocked { nodes, ports, stopped } => {
+                behind_firewall(blocked(nodes, ports, stopped))
             }
-            Self::Settling => {
-                "The cluster is still adapting to a change of its leader, members or \
-                               links. Try again in a few seconds"
-                    .to_owned()
+            Self::BrokenLink(link) => behind_firewall(broken_link(*link)),
+            Self::Stopped { nodes, start, loss } => {
+                let purpose = format!("To start {}", plural(nodes, "it", "them"));
+                stopped(nodes, start, *loss).with_purpose(&purpose)
             }
-            Self::Warning { text, others: 0 } => (*text).to_owned(),
-            Self::Warning { text, others } => format!(
-                "{text}. `stegcluster status --json` shows {}",
-                counted(*others, "more warning")
-            ),
-            Self::MixedVersions(versions) => format!(
-                "The nodes run different versions: {}. See \"Upgrade\" in operate.md",
-                versions.join(", ")
-            ),
-            Self::Invited(node) => format!(
-                "{node} is invited, and has not joined. To withdraw that, run `stegcluster members \
-                 remove {node}`"
-            ),
-            Self::ClientPortClosed(node) => format!(
-                "{} works in the cluster, but this machine gets no status from {}. If clients need \
-                 that node, check that address, its certificate if it has one, and the firewall",
-                node.id,
-                address(node, node.http_port)
-            ),
-            Self::StrayServer(error) => format!(
-                "One server sent no status, and is not the address of a member ({error}). If its \
-                 node was removed or has moved, correct cluster.yaml or --servers"
-            ),
-            Self::NeedsToken(servers) => format!(
-                "The other members need your token, so their warnings are missing. To see them, add \
-                 --servers {servers}"
-            ),
+            Self::Silent { nodes, loss } => silent(nodes, *loss).with_purpose("To find out"),
+            Self::Unreached(own) => vec![unreached_advice(own)],
+            Self::NoLeader => vec![
+                "The nodes reach each other, but have no working leader yet".into(),
+                "Try again in a few seconds".into(),
+                format!(
+                    "If this lasts, their logs say why; on a very slow network, {}",
+                    Step::UseWanTimings
+                ),
+            ],
+            Self::CatchingUp(node) => vec![
+                format!("{node} is catching up with the leader"),
+                "Wait until its lag is 0".into(),
+            ],
+            Self::Settling => vec![
+                "The cluster is still adapting to a change of its leader, members or links".into(),
+                "Try again in a few seconds".into(),
+            ],
+            Self::Warning { text, others: 0 } => vec![(*text).to_owned()],
+            Self::Warning { text, others } => vec![
+                (*text).to_owned(),
+                format!("`stegcluster status --json` shows {}", counted(*others, "more warning")),
+            ],
+            Self::MixedVersions(versions) => vec![
+                format!("The nodes run different versions: {}", versions.join(", ")),
+                "See \"Upgrade\" in operate.md".into(),
+            ],
+            Self::Invited(node) => vec![
+                format!("{node} is invited, and has not joined"),
+                format!("To withdraw that, {}", Step::Remove(Some((*node).clone()))),
+            ],
+            Self::ClientPortClosed(node) => vec![
+                format!(
+                    "{} works in the cluster, but this machine gets no status from {}",
+                    node.id,
+                    address(node, node.http_port)
+                ),
+                "If clients need that node, check that address, its certificate if it has one, and \
+                 the firewall"
+                    .into(),
+            ],
+            Self::StrayServer(error) => vec![
+                format!("One server sent no status, and is not the address of a member ({error})"),
+                "If its node is still to join, start it. If it was removed or has moved, correct \
+                 cluster.yaml or --servers"
+                    .into(),
+            ],
+            Self::NeedsToken(servers) => vec![
+                "The other members need your token, so their warnings are missing".into(),
+                format!("To see them, add --servers {servers}"),
+            ],
         }
+    }
+}
+
+impl LinkText {
+    /// Returns the parts, of which the remedy begins with `purpose`.
+    fn with_purpose(self, purpose: &str) -> Vec<String> {
+        let remedy = format!("{purpose}, {}", self.remedy);
+        [self.fact, remedy].into_iter().chain(self.postscript).collect()
     }
 }
 
@@ -147,56 +188,199 @@ fn subject(nodes: &[&NodeName], one: &'static str, many: &'static str) -> String
     format!("{} {}", listed(nodes), plural(nodes, one, many))
 }
 
-fn blocked(nodes: &[&NodeName], ports: &[u16], stopped: &[&NodeName]) -> String {
-    let mut text = format!(
-        "{}, but no other node reaches {}. First let TCP {} {} through the firewall of {}; \
-         {MTU_ADVICE}",
-        subject(nodes, "runs", "run"),
-        plural(nodes, "its Raft port", "their Raft ports"),
-        plural(ports, "port", "ports"),
-        listed(ports),
-        plural(nodes, "its machine", "each of their machines")
-    );
-    if !stopped.is_empty() {
-        text += &format!(
-            ". Also start {}, which {} down",
-            listed(stopped),
-            plural(stopped, "is", "are")
-        );
-    }
-    text
+fn invite(node: &NodeName) -> Step {
+    Step::Invite(Some(node.clone()))
 }
 
-fn foreign(node: &NodeStatus) -> String {
+fn no_source(cause: &NoSource, is_verified: bool) -> Vec<String> {
+    match cause {
+        NoSource::NoNode(own) => not_found(own).into(),
+        NoSource::AccessDenied(error) | NoSource::Unusable(error) => vec![error.clone()],
+        NoSource::OwnNodeDown(own) if is_verified => {
+            vec!["your own node does not respond".into(), own.to_string()]
+        }
+        NoSource::OwnNodeDown(own) => vec![
+            "Your own node does not respond, so this command could not verify the others".into(),
+            own.to_string(),
+        ],
+        NoSource::NoResponse { errors, unasked_node } => {
+            let all_are = |wanted| errors.iter().all(|error| ClientPort::after(error) == wanted);
+            let advice = if !is_verified {
+                "This command could not verify the others, so name one that you trust with --servers"
+                    .to_owned()
+            } else if all_are(ClientPort::Refuses) {
+                format!(
+                    "Nothing listens there. If the addresses are right, start the nodes: {}",
+                    Step::Start(Vec::new())
+                )
+            } else if all_are(ClientPort::Hangs) {
+                "The process there is frozen or overloaded, so resume it with `kill -CONT`, or restart \
+                 it"
+                .to_owned()
+            } else if let Some(address) = unasked_node {
+                // After a move to another network, a config file has the old addresses.
+                format!(
+                    "A node runs on this machine, and `stegcluster status --servers {address}` shows \
+                     what it sees"
+                )
+            } else {
+                "Run `stegcluster status` on a node's own machine, which shows whether the node runs"
+                    .to_owned()
+            };
+            vec![errors.iter().join("; "), advice]
+        }
+    }
+}
+
+fn ledger_size(nodes: &[&NodeStatus]) -> String {
+    let names = nodes.iter().map(|node| &node.id).collect_vec();
+    let records = nodes.iter().map(|node| node.records).max().unwrap_or_default();
+    format!("{} {}", subject(&names, "has", "have"), counted(records, "record"))
+}
+
+fn other_cluster(node: &NodeName) -> Vec<String> {
+    vec![
+        format!(
+            "The node at the address of {node} belongs to another cluster, with another ledger"
+        ),
+        format!(
+            "Run `stegcluster status` on the machine of {node}. If it shows this cluster, {node} only \
+             has another address now, and you must not do the following"
+        ),
+        format!(
+            "If it shows {node} alone, {node} has lost its data and has begun that ledger. Make a \
+             backup of any new records there, and {}",
+            Step::SetAside(NodeRef::named(node))
+        ),
+        format!("Then {}", invite(node)),
+    ]
+}
+
+/// Sends the reader to the node list first, and only then to the remedy for `problem`.
+fn not_formed(
+    problem: &Diagnosis<'_>,
+    links: &[FailedLink<'_>],
+    guess: Option<&str>,
+) -> Vec<String> {
+    let mut text = match problem {
+        Diagnosis::Foreign(node) => foreign(node),
+        Diagnosis::Blocked { nodes, ports, stopped } => blocked(nodes, ports, stopped),
+        Diagnosis::Stopped { nodes, start, loss } => stopped(nodes, start, *loss),
+        Diagnosis::Silent { nodes, loss } => silent(nodes, *loss),
+        Diagnosis::BrokenLink(link) => broken_link(*link),
+        _ => return problem.parts(),
+    };
+    // The sentence about a broken link has its address already.
+    if !links.is_empty() && !matches!(problem, Diagnosis::BrokenLink(_)) {
+        let attempt = |FailedLink { from, to }: &FailedLink<'_>| {
+            format!("{from} has tried {} at {}", to.id, address(to, to.raft_port))
+        };
+        text.fact += &format!(". {}", listed(&links.iter().map(attempt).collect_vec()));
+    }
+    let remedy = match guess {
+        Some(guess) => format!("If the addresses are right: {guess}"),
+        None => format!("If the addresses are right, {}", text.remedy),
+    };
+    let compare = format!("First {}", Step::CompareList);
+    [text.fact, compare, remedy].into_iter().chain(text.postscript).collect()
+}
+
+/// Words a problem of a cluster that has worked at these addresses.
+fn behind_firewall(text: LinkText) -> Vec<String> {
+    let remedy = format!("First {}; {MTU_ADVICE}", text.remedy);
+    [text.fact, remedy].into_iter().chain(text.postscript).collect()
+}
+
+fn blocked(nodes: &[&NodeName], ports: &[u16], stopped: &[&NodeName]) -> LinkText {
+    let also_stopped =
+        || format!("Also start {}, which {} down", listed(stopped), plural(stopped, "is", "are"));
+    LinkText {
+        fact: format!(
+            "{}, but no other node reaches {}",
+            subject(nodes, "runs", "run"),
+            plural(nodes, "its Raft port", "their Raft ports")
+        ),
+        remedy: format!(
+            "let TCP {} {} through the firewall of {}",
+            plural(ports, "port", "ports"),
+            listed(ports),
+            plural(nodes, "its machine", "each of their machines")
+        ),
+        postscript: (!stopped.is_empty()).then(also_stopped),
+    }
+}
+
+fn broken_link(FailedLink { from, to }: FailedLink<'_>) -> LinkText {
+    let tried = address(to, to.raft_port);
+    LinkText {
+        fact: format!("{from} cannot reach {} at {tried}, although both run", to.id),
+        remedy: format!(
+            "let TCP port {} through the firewalls between their machines",
+            to.raft_port
+        ),
+        postscript: None,
+    }
+}
+
+fn stopped(nodes: &[&NodeName], start: &Step, loss: Loss) -> LinkText {
+    LinkText {
+        fact: format!(
+            "{} down: nothing listens on {} ports",
+            subject(nodes, "is", "are"),
+            plural(nodes, "its", "their")
+        ),
+        remedy: start.to_string(),
+        postscript: last_resort(nodes, loss),
+    }
+}
+
+fn silent(nodes: &[&NodeName], loss: Loss) -> LinkText {
+    LinkText {
+        fact: format!(
+            "{} silent on both ports, so it is unknown whether {}: {} may be off, have another \
+             address, or be behind a firewall",
+            subject(nodes, "is", "are"),
+            plural(nodes, "it runs", "they run"),
+            plural(nodes, "its machine", "their machines")
+        ),
+        remedy: "run `stegcluster status` there".to_owned(),
+        postscript: last_resort(nodes, loss),
+    }
+}
+
+fn foreign(node: &NodeStatus) -> LinkText {
     let name = &node.id;
     let detail = match (&node.last_error, node.link_failure) {
-        // The peer's reason may have several sentences.
-        (Some(error), Some(LinkFailure::Rejected)) => error.replace(". ", "; "),
+        (Some(error), Some(LinkFailure::Rejected)) => error.clone(),
         _ => format!("another node or program has {}", address(node, node.http_port)),
     };
-    format!(
-        "Something responds at the address of {name}, but not as that member ({detail}). Run \
-         `stegcluster status` on the machine of {name}, and check its address, its name and its secret"
-    )
+    LinkText {
+        fact: format!(
+            "Something responds at the address of {name}, but not as that member ({detail})"
+        ),
+        remedy: format!(
+            "run `stegcluster status` on the machine of {name}, and check its address, its name and \
+             its secret"
+        ),
+        postscript: None,
+    }
 }
 
-/// Returns a further sentence, with the full stop before it, for the case that `nodes` never come
-/// back.
-fn last_resort(nodes: &[&NodeName], loss: Loss) -> String {
-    match loss {
-        Loss::NoAdvice => String::new(),
+/// Returns a sentence for the case that `nodes` never come back.
+fn last_resort(nodes: &[&NodeName], loss: Loss) -> Option<String> {
+    Some(match loss {
+        Loss::NoAdvice => return None,
         Loss::ShortenList => format!(
-            ". Only if {} will not come, and never had a ledger, shorten the node list on all machines",
+            "Only if {} will not come, and never had a ledger, shorten the node list on all machines",
             listed(nodes)
         ),
-        Loss::LocalTrial => {
-            ". With only one machine, use `stegcluster serve --local 3` instead".to_owned()
-        }
+        Loss::LocalTrial => format!("With only one machine, {} instead", Step::LocalTrial),
         Loss::Recover => format!(
-            ". If {} lost, only `stegcluster recover` helps",
-            plural(nodes, "its disk is", "their disks are")
+            "Only if {} lost, {}",
+            plural(nodes, "its disk is", "their disks are"),
+            Step::RecoverAnywhere
         ),
-    }
+    })
 }
 
 fn remedy(condition: NodeCondition) -> &'static str {

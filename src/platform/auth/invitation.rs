@@ -128,8 +128,7 @@ impl FromStr for Invitation {
         };
         parse().ok_or_else(|| {
             format!(
-                "an invitation has {} hex digits; paste the whole line that `stegcluster members \
-                 invite` printed",
+                "an invitation has {} hex digits; paste the whole line that `members invite` printed",
                 CLUSTER_DIGITS + ID_DIGITS + KEY_DIGITS
             )
         })

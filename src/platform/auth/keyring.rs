@@ -231,8 +231,8 @@ impl Keyring {
             return Ok(true);
         }
         let cause = format!(
-            "it has changed, but this node still uses the earlier secret. If that was a wrong one, \
-             restart the node. To replace the secret of the whole cluster, first write the new one \
+            "it has changed, but this node still uses the earlier secret. If the earlier secret was \
+             wrong, restart the node. To replace the secret of the whole cluster, first write the new one \
              to {} (see \"Revoke a node\" in SECURITY.md)",
             new_file.display()
         );

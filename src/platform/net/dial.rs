@@ -60,6 +60,7 @@ impl From<HandshakeError> for DialError {
     fn from(error: HandshakeError) -> Self {
         match error {
             HandshakeError::Rejected(reason) => Self::Untrusted(reason),
+            HandshakeError::OtherSecret => Self::Untrusted(error.to_string()),
             HandshakeError::Io(error) => Self::Other(error),
         }
     }

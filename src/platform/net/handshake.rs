@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 
 use super::TcpStream;
+use super::callers::Callers;
 use super::noise::{self, HandshakeError, Result};
 use crate::auth::{KeyKind, PeerAuth, Tls};
 
@@ -31,8 +32,8 @@ pub(super) struct EstablishedConn {
 pub enum PortSecurity {
     /// The client port, with TLS if the node has a certificate.
     Clients(Option<Tls>),
-    /// The Raft port.
-    Peers(PeerAuth),
+    /// The Raft port, and where it reports who connects.
+    Peers(PeerAuth, Callers),
 }
 
 impl PortSecurity {
@@ -41,7 +42,7 @@ impl PortSecurity {
     pub(super) fn discarded_bytes_max(&self) -> u64 {
         match self {
             Self::Clients(_) => BODY_BYTES_MAX,
-            Self::Peers(_) => UNAUTHENTICATED_BYTES_MAX as u64,
+            Self::Peers(..) => UNAUTHENTICATED_BYTES_MAX as u64,
         }
     }
 }
@@ -55,7 +56,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// See [`HandshakeError`]. A client that sends plain HTTP also receives an HTTP error.
 pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<EstablishedConn> {
     match security {
-        PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open) => {
+        PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open, _) => {
             Ok(EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster })
         }
         PortSecurity::Clients(Some(tls)) => {
@@ -65,7 +66,7 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
             let stream = TlsAcceptor::from(tls.server_config()).accept(stream).await?;
             Ok(EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster })
         }
-        PortSecurity::Peers(PeerAuth::Secret(keyring)) => {
+        PortSecurity::Peers(PeerAuth::Secret(keyring), _) => {
             if !noise::HELLOS.contains(&first_byte(&stream).await?) {
                 return Err(reject(stream, security).await);
             }
@@ -107,7 +108,7 @@ async fn reject(stream: TcpStream, security: &PortSecurity) -> HandshakeError {
             let json = serde_json::to_string(&Problem::new(Code::BadRequest, hint));
             ("400 Bad Request\r\ncontent-type: application/json", json.unwrap_or_default())
         }
-        PortSecurity::Peers(_) => {
+        PortSecurity::Peers(..) => {
             let hint = "this is a Raft port, for nodes only; clients use the client port";
             ("403 Forbidden\r\ncontent-type: text/plain", hint.to_owned())
         }
@@ -151,7 +152,8 @@ mod tests {
     async fn replayed_hello_does_not_complete_the_handshake() {
         let secret = ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap();
         let hello = [&[noise::HELLO][..], &secret.handshake(true).write_message()].concat();
-        let security = PortSecurity::Peers(PeerAuth::Secret(Keyring::configured(secret)));
+        let security =
+            PortSecurity::Peers(PeerAuth::Secret(Keyring::configured(secret)), Callers::default());
         let (mut outgoing, incoming) = socket_pair().await;
         outgoing.write_all(&hello).await.unwrap();
         outgoing.shutdown().await.unwrap();

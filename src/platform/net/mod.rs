@@ -4,6 +4,7 @@
 //! Message contents are opaque to this module. Begin with `serve` and `dial`; `handshake` adds
 //! authentication and encryption.
 
+pub mod callers;
 pub mod conn_limit;
 pub mod dial;
 pub mod dns;

@@ -28,6 +28,9 @@ pub enum HandshakeError {
     /// Either side rejected the other. Callers prefix the reason with the peer's address.
     #[error("{0}")]
     Rejected(String),
+    /// The client has the secret of a cluster, but not that of this one.
+    #[error("it does not know this cluster's secret")]
+    OtherSecret,
     /// The connection failed during the handshake.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -80,7 +83,7 @@ pub(super) async fn connect(
             WRONG_SECRET => match key.kind {
                 KeyKind::Cluster if keyring.is_configured() => {
                     "it does not know the secret of this node's cluster; every node needs the same \
-                     secret (secret_file)"
+                     secret in its --cluster-secret-file"
                 }
                 KeyKind::Cluster => {
                     "it does not know the secret of this node's cluster, so one of the two data \
@@ -90,8 +93,8 @@ pub(super) async fn connect(
                     "it does not know this invitation, which is mistyped or for another cluster"
                 }
                 KeyKind::WellKnown => {
-                    "it requires a secret that this node lacks (secret_file); add --cluster-secret-file \
-                     with a copy of it, or get a line from `stegcluster members invite`"
+                    "it requires a secret that this node lacks; add --cluster-secret-file with a copy \
+                     of it, or join with an invitation"
                 }
             },
             _ => "it sent an invalid handshake response",
@@ -129,12 +132,15 @@ pub(super) async fn accept(
             // The peer is not at fault. This node learns the cause from its own requests.
             return Err(io::Error::other("this node has no secret yet").into());
         }
-        return Err(HandshakeError::rejected(match kind {
-            KeyKind::Invitation(_) => "its invitation is mistyped, or for another cluster",
-            KeyKind::Cluster | KeyKind::WellKnown => {
-                "it does not know this cluster's secret (secret_file)"
+        return Err(match kind {
+            KeyKind::Cluster => HandshakeError::OtherSecret,
+            KeyKind::WellKnown => {
+                HandshakeError::rejected("it does not know this cluster's secret")
             }
-        }));
+            KeyKind::Invitation(_) => {
+                HandshakeError::rejected("its invitation is mistyped, or for another cluster")
+            }
+        });
     };
     reset_on_close(&stream, true)?;
     let mut stream = RevocableStream::new(stream, revoked);

@@ -122,7 +122,7 @@ pub async fn serve<F, S, B>(
     let class = match &security {
         PortSecurity::Clients(_) => TrafficClass::BestEffort,
         // A snapshot is a request, so its sender decides on its class.
-        PortSecurity::Peers(_) => TrafficClass::Signalling,
+        PortSecurity::Peers(..) => TrafficClass::Signalling,
     };
     let mut gated = GatedListener::new(listener, class, gate);
     let service_for = Arc::new(service_for);
@@ -147,6 +147,11 @@ pub async fn serve<F, S, B>(
                 Err(limit) => return port.reject(stream, client, limit).await,
             };
             let Some(conn) = port.handshake(stream, client).await else { return };
+            if let PortSecurity::Peers(_, callers) = &port.security
+                && remote_address(client, local).is_some()
+            {
+                callers.record_other_machine();
+            }
             let disconnect = CancellationToken::new();
             let info =
                 ConnInfo { addr: client, local, key: conn.key, disconnect: disconnect.clone() };
@@ -291,13 +296,16 @@ impl Port {
     fn silence_max(&self) -> Duration {
         match self.security {
             PortSecurity::Clients(_) => limits::CLIENT_SILENCE_MAX,
-            PortSecurity::Peers(_) => limits::PEER_SILENCE_MAX,
+            PortSecurity::Peers(..) => limits::PEER_SILENCE_MAX,
         }
     }
 
     /// Returns true if connections need no handshake.
     fn is_plain(&self) -> bool {
-        matches!(self.security, PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open))
+        matches!(
+            self.security,
+            PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open, _)
+        )
     }
 
     /// Returns the established session, or `None` if the handshake fails.
@@ -314,7 +322,11 @@ impl Port {
         let timed_out = || HandshakeError::Io(std::io::ErrorKind::TimedOut.into());
         match (session.unwrap_or_else(|_| Err(timed_out())), &self.security) {
             (Ok(session), _) => return Some(session),
-            (Err(HandshakeError::Rejected(cause)), PortSecurity::Peers(_)) => {
+            (Err(cause @ HandshakeError::OtherSecret), PortSecurity::Peers(_, callers)) => {
+                callers.record_foreign(client.ip());
+                self.failed_handshakes.log(client, &cause);
+            }
+            (Err(HandshakeError::Rejected(cause)), PortSecurity::Peers(..)) => {
                 self.failed_handshakes.log(client, &cause);
             }
             // An early disconnect is usually a port scan or a health check, so do not warn.

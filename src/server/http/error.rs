@@ -5,7 +5,7 @@ use http::StatusCode;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
-use stegcluster_api::machine::unreached_advice;
+use stegcluster_api::machine::{is_unreached_by_majority, unreached_advice};
 use stegcluster_api::problem::{Code, CoverSize, Problem};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
@@ -278,8 +278,10 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
         | SubmitError::NoQuorum { .. }
         | SubmitError::NotReady
         | SubmitError::Unhealthy { condition: NodeCondition::NoQuorum } => {
-            if let Some(advice) = unreached_advice(cluster) {
-                return format!("{error}: {advice}");
+            if is_unreached_by_majority(cluster)
+                && let Some(own) = cluster.own()
+            {
+                return format!("{error}: {}", unreached_advice(own));
             }
             let count = cluster.quorum_count();
             let advice = if cluster.refused {

@@ -34,6 +34,7 @@ use restart::RestartRequest;
 use runtimes::Runtimes;
 use security::NodeCredentials;
 use status::StatusPublisher;
+use stegcluster_api::advice::Step;
 use stegcluster_api::limits;
 use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
@@ -527,7 +528,8 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
     }
     if !config.raft_listen.ip().is_loopback() && config.contacts().next().is_none() {
         tracing::info!(
-            "to add machines, run in another terminal: stegcluster members invite (with --install if they lack stegcluster)"
+            "to add machines, {}; add --install if they lack stegcluster",
+            Step::Invite(None)
         );
     }
 }

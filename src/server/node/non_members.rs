@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
@@ -53,8 +54,8 @@ pub fn update_warnings(replica: &Replica) {
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
     let warning = format!(
         "admitted, but not running as a member: {others}. Check that each runs, and reaches the \
-         leader. If one never runs again, use \
-         `stegcluster members remove`"
+         leader. If one never runs again, {}",
+        Step::Remove(None)
     );
     replica.warnings.update_if_lasting(UNLISTED_WARNING, (!others.is_empty()).then_some(warning));
 }

@@ -10,11 +10,12 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use stegcluster_api::shell_word;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
-use stegcluster_platform::executable::{self, shell_word};
+use stegcluster_platform::executable;
 
 /// Set if an operator stopped the node for a restart. Holds the time after which the node restarts
 /// itself, or `None` if that is left to a supervisor.

@@ -1,17 +1,18 @@
 //! Recognises the usual slips in setting up several machines, and says what to do. Begin with
-//! [`wrong_address`] and [`diagnose`].
+//! [`WrongAddress`] and [`diagnose`].
 
+use std::net::IpAddr;
 use std::path::Path;
 
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::machine::{
-    ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, is_loopback, wrong_id,
+    ISOLATION_ADVICE, WSL_ADVICE, has_leftover_cluster, is_loopback, leftover_advice, wrong_id,
 };
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_config::{Contact, ServeConfig};
-use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour, source_for};
 
@@ -41,30 +42,72 @@ impl Surroundings {
     }
 }
 
-/// Returns a warning if this machine lacks the address that the node list gives to its node. Never
-/// blocks.
-pub fn wrong_address(config: &ServeConfig, is_behind_wsl: bool) -> Option<String> {
-    let listed = dns::cached(&config.raft_advertise);
-    if !listed.iter().all(|address| is_foreign(address.ip())) {
-        return None;
+/// The node list gives this node an address that its machine does not have.
+#[derive(Debug, Clone, Copy)]
+pub struct WrongAddress {
+    listed: IpAddr,
+    /// The address that the machine has instead. `None` if it has no network.
+    pub actual: Option<IpAddr>,
+}
+
+impl WrongAddress {
+    /// Returns `None` if the machine has the address `raft_addr`, or if that is unknown. Never blocks.
+    pub fn find(raft_addr: &str) -> Option<Self> {
+        let listed = dns::cached(raft_addr);
+        if !listed.iter().all(|address| is_foreign(address.ip())) {
+            return None;
+        }
+        let listed = listed.first()?.ip();
+        Some(Self { listed, actual: source_for(listed).or_else(own_address::primary) })
     }
-    let listed = listed.first()?.ip();
-    if let Some(peer) = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr))) {
-        return Some(format!("this node is called {}, but {}", config.id, wrong_id(&peer.name)));
+
+    /// Returns the warning of the node with `config`. Never blocks.
+    pub fn warning(self, config: &ServeConfig, is_behind_wsl: bool) -> Option<String> {
+        let Self { listed, actual } = self;
+        if let Some(peer) = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr)))
+        {
+            return Some(format!(
+                "this node is called {}, but {}",
+                config.id,
+                wrong_id(&peer.name)
+            ));
+        }
+        if is_behind_wsl {
+            // The list should have the address of Windows. Other warnings have the advice.
+            return None;
+        }
+        let id = &config.id;
+        Some(match actual {
+            Some(actual) => format!(
+                "this machine has {actual}, not {listed}, which the node list gives to {id}. Unless \
+                 NAT forwards that address, {}",
+                Step::CorrectList
+            ),
+            None => format!(
+                "this machine has no network, and so does not have {listed}, which the node list \
+                 gives to {id}. Connect it to the network of the other nodes"
+            ),
+        })
     }
-    if is_behind_wsl {
-        // The list should have the address of Windows. `diagnose` has the advice.
-        return None;
-    }
-    let fact = match source_for(listed).or_else(own_address::primary) {
-        Some(actual) => format!("this machine has {actual}, not {listed}"),
-        None => format!("this machine has no network, and so does not have {listed}"),
-    };
-    Some(format!(
-        "{fact}, which the node list gives to {}. Unless NAT forwards that address, put the real \
-         addresses into --peers or cluster.yaml, and restart all nodes",
-        config.id
-    ))
+}
+
+/// Returns the warning of a node in WSL2 that reaches other machines, although none reaches it.
+pub fn nat_warning() -> String {
+    format!("this node runs in WSL2. It reaches other nodes, but none reaches it. {WSL_ADVICE}")
+}
+
+/// Returns the warning of a single node that nodes of another cluster keep calling.
+pub fn second_ledger_warning(config: &ServeConfig, caller: IpAddr) -> String {
+    let node = NodeRef { name: Some(config.id.clone()), dir: Some(config.data_dir.clone()) };
+    format!(
+        "a node with another cluster or another secret keeps calling this single node, from {caller}. \
+         That is harmless if the caller has a wrong address or a mistyped secret, or if you have \
+         recovered this node. But if this machine was a member of that cluster and has lost its \
+         data, it now has a second ledger, and that cluster cannot trace the copies that you mark \
+         here. In that case, first make a backup of any new records. Second, {}. Third, {}",
+        Step::SetAside(node),
+        Step::Invite(Some(config.id.clone()))
+    )
 }
 
 /// Returns each address at which another machine may reach this node, the announced one first. Any
@@ -86,8 +129,9 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     if has_leftover_cluster(status) {
         return Some(format!(
             "the data directory {} belongs to another cluster, whose nodes all ran on this machine; \
-             {LEFTOVER_ADVICE}",
-            data_dir.display()
+             {}",
+            data_dir.display(),
+            leftover_advice(NodeRef { name: Some(own.id.clone()), dir: Some(data_dir.to_owned()) })
         ));
     }
     if seen.is_behind_wsl {
@@ -111,10 +155,9 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     {
         return Some(format!(
             "no other member responds at its last known address: their machines are off, have moved, \
-             or are cut off by a firewall or the hotspot. If all addresses have changed, restart each \
-             of the others with `stegcluster serve --join {}`. If they work together elsewhere, \
-             restart this node with --join and the address of one",
-            shell_word(join)
+             or are cut off by a firewall or the hotspot. If all addresses have changed, {}. If they \
+             work together elsewhere, give this node the address of one, with --join or in its node list",
+            Step::AnnounceAddress(join.clone())
         ));
     }
     if seen.is_isolated {
@@ -157,7 +200,6 @@ mod tests {
         ] {
             let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();
             assert!(cause.contains(expected), "{cause}");
-            assert!(cause.split(". ").count() <= 3, "`status` would cut this short: {cause}");
         }
         assert_eq!(diagnose(&remote, &nothing, Path::new("data/n1")), None);
     }

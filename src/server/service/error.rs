@@ -31,8 +31,8 @@ pub enum ProgramError {
     #[error("this node runs another binary than your command; restart it with the same one")]
     OtherBuild,
     #[error(
-        "this node offers its binary only while an invitation is open; run `stegcluster members \
-         invite --install` on a member"
+        "this node offers its binary only while an invitation with --install is open; repeat the \
+         command that made the invitation, and use its new line"
     )]
     NoInvitation,
     #[error("this node cannot read its own binary: {0}; let its user read that file")]

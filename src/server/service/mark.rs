@@ -30,10 +30,10 @@ use super::{Result, Service, ServiceError, cost};
 use crate::scheduler::{Reservation, SchedulerError};
 
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
-    and nobody can trace this copy. For copies that you send out, run `stegcluster serve --init`, or add --data-dir";
+    and nobody can trace this copy. For copies that you send out, start the cluster with --data-dir, which keeps its ledger";
 const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
     traced without it. Run `stegcluster backup create --out FILE` on its machine, and again after new \
-    copies. Keep that file elsewhere, together with the node's secret: by default, `cluster.secret` in its data directory";
+    copies. Keep that file elsewhere, together with the node's secret, which that command names";
 
 /// A request to watermark an image.
 pub struct MarkRequest {

@@ -112,7 +112,7 @@ impl FakeFollower {
                 linger: Duration::ZERO,
                 drain_max: Duration::ZERO,
             };
-            let guard = PortSecurity::Peers(PeerAuth::Open);
+            let guard = PortSecurity::Peers(PeerAuth::Open, Default::default());
             let stop = CancellationToken::new();
             net::serve::serve(listener, &FaultGate::default(), guard, limits, stop, service).await;
         });

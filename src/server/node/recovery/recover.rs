@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_cluster::bootstrap;
 use stegcluster_cluster::ledger::export::export;
@@ -21,7 +22,7 @@ use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy, restore_advice};
+use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
 use stegcluster_config::stored;
 
 use crate::node::old_version;
@@ -61,7 +62,10 @@ pub enum RecoverError {
     NeverReached { node: String },
     #[error("{node} is already a single-node cluster; start it")]
     SingleNode { node: String },
-    #[error("{}: the data is beyond repair ({cause}). {}", dir.display(), restore_advice(dir))]
+    #[error(
+        "{}: the data is beyond repair ({cause}). To restore a backup, {}",
+        dir.display(), Step::RestoreBackup(NodeRef::in_dir(dir))
+    )]
     Unrecoverable { dir: PathBuf, cause: String },
     #[error("the directory cannot be copied to {}: {cause}; see --backup", to.display())]
     Backup { to: PathBuf, cause: io::Error },

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{FORMAT, InstanceUuid};
 use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use stegcluster_cluster::peer::addresses::Location;
@@ -114,7 +115,8 @@ fn request_identity(
                 tracing::error!(
                     dir = %config.data_dir.display(), cause = %quarantine.cause(), %rejection,
                     "this node's data is corrupt: it waits for a quorum of its peers to rejoin as \
-                     a new member. If they have none, see `stegcluster recover --help`"
+                     a new member. If too many of them are lost for good, {}",
+                    Step::RecoverAnywhere
                 );
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -305,6 +305,7 @@ impl StatusPublisher {
         if self.replica.state.get().has_quorum() && self.replica.views.borrow().members.len() > 1 {
             warnings.clear(machine::SETUP_WARNING);
             warnings.clear(machine::WRONG_ADDRESS_WARNING);
+            warnings.clear(machine::NAT_WARNING);
         }
         non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };

@@ -14,7 +14,7 @@ use stegcluster_cluster::bootstrap::BOOTSTRAP_WARNING;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer_status::{PeerMap, PeerStatus};
 use stegcluster_cluster::replica::LOST_ADDRESS_WARNING;
-use stegcluster_cluster::state::{NodeState, Place, REFUSED};
+use stegcluster_cluster::state::{NodeState, Place, REFUSED_WARNING};
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
@@ -32,11 +32,13 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The subjects of the warnings that may keep a node from working with others, the most telling
 /// first.
-const OBSTACLES: [(&str, ObstacleKind); 7] = [
+const OBSTACLES: [(&str, ObstacleKind); 9] = [
     (DIVERGED_WARNING, ObstacleKind::Known),
     (LOST_ADDRESS_WARNING, ObstacleKind::Known),
     (machine::WRONG_ADDRESS_WARNING, ObstacleKind::Known),
-    (REFUSED, ObstacleKind::Known),
+    (REFUSED_WARNING, ObstacleKind::Known),
+    (machine::NAT_WARNING, ObstacleKind::Known),
+    (machine::SECOND_LEDGER_WARNING, ObstacleKind::Known),
     (machine::SETUP_WARNING, ObstacleKind::Guessed),
     (BOOTSTRAP_WARNING, ObstacleKind::Waiting),
     (non_members::UNLISTED_WARNING, ObstacleKind::Waiting),
@@ -223,7 +225,7 @@ impl StatusPublisher {
             obstacle: OBSTACLES
                 .into_iter()
                 .find_map(|(subject, kind)| Some(Obstacle { kind, text: warnings.get(subject)? })),
-            refused: self.replica.warnings.has(REFUSED),
+            refused: self.replica.refusal.is_set(),
             temporary: config.is_temporary,
             access: if config.settings.tokens.is_some() {
                 AuthMode::Tokens

@@ -1,0 +1,89 @@
+//! Finds out why the user's own node does not respond.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use stegcluster_api::advice::{Runner, Step};
+use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{Package, UserNodes, WayBack};
+use stegcluster_platform::net::own_address;
+
+/// The state of a user's node that does not respond. It displays as advice, without the last full
+/// stop.
+#[derive(Debug, Clone, PartialEq)]
+pub enum OwnNode {
+    /// It runs, but listens on this address, which its machine no longer has.
+    LostAddress(IpAddr),
+    /// It runs, and should listen at this `HOST:PORT`.
+    Unresponsive(String),
+    /// It does not run.
+    Stopped(WayBack),
+    /// Nothing on this machine tells of a node.
+    Unknown,
+}
+
+impl OwnNode {
+    /// Looks at the running nodes, the user's data directories and the package. Blocks.
+    pub fn examine() -> Self {
+        if let Some(running) = local_node::running().iter().find(|node| node.is_trusted) {
+            return Self::running(running);
+        }
+        let user = UserNodes::find(UserDirs::of_this_process());
+        let package = Package::find();
+        match package {
+            Some(package) if Runner::current() == Runner::Systemd => {
+                Self::Stopped(WayBack::StartService(package))
+            }
+            _ => WayBack::find(&user, None, None).map_or(Self::Unknown, Self::Stopped),
+        }
+    }
+
+    fn running(node: &LocalNode) -> Self {
+        match node.address.parse::<SocketAddr>() {
+            Ok(address) if own_address::is_foreign(address.ip()) => Self::LostAddress(address.ip()),
+            _ => Self::Unresponsive(node.address.clone()),
+        }
+    }
+}
+
+impl fmt::Display for OwnNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LostAddress(ip) => write!(
+                f,
+                "It runs, but this machine no longer has its address {ip}. Connect that network \
+                 again, or restart the node with another --listen"
+            ),
+            Self::Unresponsive(address) => write!(
+                f,
+                "Its process exists, so it is still starting, is frozen, or has a firewall in front \
+                 of {address}. If you have suspended it, resume it with `fg` or `kill -CONT`"
+            ),
+            Self::Stopped(way_back) => f.write_str(&way_back.describe(Runner::current())),
+            Self::Unknown => write!(f, "To start one, {}", Step::AskServe),
+        }
+    }
+}
+
+/// Returns the sentences, without full stops, for a host on which discovery finds no cluster.
+pub(crate) fn not_found(own: &OwnNode) -> [String; 3] {
+    let others = format!(
+        "Or name your cluster with --servers. To try three nodes on this machine, {}",
+        Step::LocalTrial
+    );
+    ["no node runs on this host".to_owned(), own.to_string(), others]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_node_without_its_address_gets_other_advice() {
+        for (address, is_lost) in [("203.0.113.9:8081", true), ("127.0.0.1:8081", false)] {
+            let node = LocalNode { address: address.into(), ..LocalNode::default() };
+            assert_eq!(OwnNode::running(&node).to_string().contains("--listen"), is_lost);
+        }
+    }
+}

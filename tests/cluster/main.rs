@@ -12,6 +12,8 @@
 mod admin;
 mod admin_origin;
 mod admin_token;
+#[cfg(target_os = "linux")]
+mod advice;
 mod backup;
 mod bench;
 #[cfg(target_os = "linux")]
@@ -67,6 +69,8 @@ mod remembered_originals;
 mod replication;
 mod revoke;
 mod secrets;
+#[cfg(target_os = "linux")]
+mod service;
 mod signals;
 mod single_node;
 #[cfg(target_os = "linux")]

@@ -46,7 +46,8 @@ impl Diagnosis<'_> {
                     Step::SetAside(NodeRef::default())
                 ),
                 format!(
-                    "A node with a secret file then joins when it starts. For any other, {}",
+                    "Start none of them until all are set aside. A node with a secret file then joins \
+                     when it starts. For any other, {}",
                     Step::InviteBack(NodeRef::default())
                 ),
             ],

@@ -2,7 +2,7 @@
 
 /// The lock file, which contains the running node's process id.
 pub const LOCK_FILE: &str = "LOCK";
-/// The file that stores the [`Identity`].
+/// The file that stores the [`super::Identity`].
 pub const IDENTITY_FILE: &str = "identity.json";
 /// The file in which a founder stores how its cluster was formed.
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";

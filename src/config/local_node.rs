@@ -413,6 +413,10 @@ mod tests {
 
     #[tokio::test]
     async fn own_node_is_found_behind_many_sockets_of_other_users() {
+        let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        if files.is_some_and(|files| files < 4 * NODES_MAX as u64) {
+            return stegcluster_fixtures::skip("`ulimit -n` allows too few open files");
+        }
         let mut listeners: Vec<_> = (0..=NODES_MAX).map(|_| listener("other", 8)).collect();
         listeners.push(listener("own", 8));
         let sockets = connect_all(

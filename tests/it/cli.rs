@@ -306,10 +306,10 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
 
 #[test]
 fn only_a_node_that_starts_warns_of_its_machine_and_its_settings() {
-    const WARNINGS: [&str; 3] = ["may open only 500 files", "can be read by", "--open"];
+    const WARNINGS: [&str; 3] = ["may open only 200 files", "can be read by", "--open"];
     let dir = Workspace::new();
     dir.write("bad-tokens", "nonsense");
-    let serve = "ulimit -n 500; echo 'a secret that is long enough' >secret; chmod 644 secret
+    let serve = "ulimit -n 200; echo 'a secret that is long enough' >secret; chmod 644 secret
         exec $S serve --init --open --listen 127.0.0.1:0 --raft-listen 127.0.0.1:0 \
         --cluster-secret-file secret";
     for (flags, reason) in [
@@ -323,14 +323,24 @@ fn only_a_node_that_starts_warns_of_its_machine_and_its_settings() {
         assert!(text.contains(reason), "{flags}: {text}");
     }
 
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let serve = serve.replace("--listen 127.0.0.1:0", &format!("--listen {address}"));
     let mut shell = dir.command("sh");
     shell.args(["-ec", &format!("{serve} --data-dir n3")]).stderr(Stdio::piped());
     let mut node = shell.spawn().unwrap();
-    let lines = BufReader::new(node.stderr.take().unwrap()).lines().map(Result::unwrap);
-    let log: String = lines.take_while(|line| !line.contains("node started")).collect();
+    let mut lines = BufReader::new(node.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let log: String = lines.by_ref().take_while(|line| !line.contains("node started")).collect();
+    let status = dir.run(&format!(
+        "for _ in $(seq 300); do $S status --servers {address} && break; sleep 0.1; done"
+    ));
     node.kill().unwrap();
     node.wait().unwrap();
     assert!(WARNINGS.iter().all(|warning| log.contains(warning)), "{log}");
+    // So few files must still leave the node some connections.
+    assert!(
+        String::from_utf8_lossy(&status.stdout).contains("cluster stegcluster"),
+        "{log}{status:?}"
+    );
 }
 
 #[cfg(target_os = "linux")]

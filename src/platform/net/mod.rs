@@ -34,6 +34,9 @@ use std::time::Duration;
 /// File descriptors that are reserved for uses other than connections, mostly the database.
 #[cfg(not(feature = "simulation"))]
 const RESERVED_FDS: u64 = 640;
+/// The largest share of the limit of open files that is reserved, in eighths.
+#[cfg(not(feature = "simulation"))]
+const RESERVED_EIGHTHS_MAX: u64 = 5;
 /// An idle connection is dead after this many TCP keepalives without a response.
 #[cfg(not(feature = "simulation"))]
 const TCP_KEEPALIVES_MAX: u32 = 4;
@@ -161,7 +164,9 @@ pub fn connection_budget() -> usize {
     use rustix::process::{Resource, getrlimit};
 
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files.saturating_sub(RESERVED_FDS) / 2).unwrap_or(usize::MAX)
+    // A low limit must still leave some connections. A small database needs only a few files.
+    let reserved = RESERVED_FDS.min(files / 8 * RESERVED_EIGHTHS_MAX);
+    usize::try_from((files - reserved) / 2).unwrap_or(usize::MAX)
 }
 
 /// Returns how many connections each port may have. Simulated sockets need no file descriptors.

@@ -313,7 +313,8 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
         assert_eq!(ledger_of(machines, &advice), first);
         machines.check_refused("n1", "stegcluster serve", &advice);
 
-        machines.check("n1", "stegcluster start-over", 0, &["project/data/n1 stays as it is"]);
+        let unchanged = ["nothing was changed", "project/data/n1. To set it aside"];
+        machines.check("n1", "stegcluster start-over", 1, &unchanged);
         let init = "stegcluster serve --init";
         let second = ledger_of(machines, init);
         assert_ne!(second, first);

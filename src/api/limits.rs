@@ -88,11 +88,13 @@ pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
 /// of CPU time.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for receiving a request body (HTTP 408).
-pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for sending a response, or one chunk of a backup or an event stream. At 1 Mbit/s, that
-/// is enough for 37 MB.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
+/// An upload (HTTP 408) or a response ends if none of its bytes passes for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a whole upload (HTTP 408) or response that makes progress. At 1 Mbit/s, that is
+/// enough for the largest body.
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_mins(20);
+/// Timeout for sending one chunk of a backup or an event stream.
+pub const STREAM_CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for draining the body of a rejected request, so that the client can read the response.
 /// The connection is closed when it expires.
 pub const BODY_DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -202,4 +204,5 @@ const _: () = {
     assert!(READ_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
     assert!(TARGET_BYTES_MAX < HEAD_BYTES_MAX);
     assert!(MEMORY_RESERVED_MIB < MEMORY_MIB_MIN);
+    assert!(2 * STALL_TIMEOUT.as_secs() < QUEUE_TIMEOUT.as_secs());
 };

@@ -1,4 +1,4 @@
-//! Handles to the two tokio runtimes. Each has a type of its own ([`RaftRt`], [`ClientRt`]), so the
+//! Handles to the runtimes of Raft and of clients. Each has a type of its own ([`RaftRt`], [`ClientRt`]), so the
 //! compiler checks on which runtime a task runs.
 //!
 //! Every task has a name, and must end when its runtime's token is cancelled. Raft, the detector
@@ -69,6 +69,16 @@ impl<Kind> Rt<Kind> {
             handle,
             tasks: TaskTracker::new(),
             token: CancellationToken::new(),
+            kind: PhantomData,
+        }
+    }
+
+    /// Returns a handle with the same tasks and token, whose new tasks run on the caller's runtime.
+    pub fn on_current_runtime(&self) -> Self {
+        Self {
+            handle: Handle::current(),
+            tasks: self.tasks.clone(),
+            token: self.token.clone(),
             kind: PhantomData,
         }
     }

@@ -6,22 +6,32 @@
 //!
 //! Three rules protect the node's own user from *visitors*, the clients on other machines:
 //! 1. Both have threads of their own, so the kernel divides the cores between them.
-//! 2. Visitors together get half of each budget. Only a job may be larger, and it is then the only
-//!    one of all visitors. So a small node still marks a photo for another machine.
+//! 2. Visitors together get half of the memory for jobs, and three quarters of that for bodies.
+//!    Only a job may be larger, and it is then the only one of all visitors. So a small node still
+//!    marks a photo for another machine.
 //! 3. A visitor that has held memory for long is disconnected when it is in the way of the own
-//!    user. Otherwise a slow image could block a photo that needs more than the other half.
+//!    user. Otherwise a slow image could block a photo that needs more than the rest.
+//!
+//! Two rules protect visitors from a slow one among them:
+//! 1. One address gets half of each budget. So its uploads leave a quarter to the other visitors.
+//! 2. A response no longer counts towards the share of all visitors, but only towards its address.
 
+use std::collections::HashMap;
+use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, PAGES_BYTES_MAX};
+use stegcluster_api::limits::{
+    JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, PAGES_BYTES_MAX, TRANSFER_TIMEOUT,
+};
 use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::submit::CodecBacklog;
 use stegcluster_imaging::cancel::CancelFlag;
+use stegcluster_platform::clock;
 use stegcluster_platform::rt::{ClientRt, lower_priority};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -38,6 +48,9 @@ const PERMIT_BYTES: u64 = 1024;
 const GRACE_DIVISOR: u32 = 6;
 /// How often the waiting own user looks for visitors whose grace has ended.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
+/// A request keeps waiting for memory if at least this much of other uploads has arrived during
+/// the queue's timeout. The network is then slow, but the queue moves.
+const PROGRESS_BYTES_MIN: u64 = 1 << 20;
 
 /// Why a request got no memory, or its job no result. The request has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -64,7 +77,7 @@ pub enum Requester {
     /// A client on the node's own machine.
     Own,
     /// Any other client. Cancelling `connection` disconnects it.
-    Visitor { connection: CancellationToken },
+    Visitor { address: IpAddr, connection: CancellationToken },
 }
 
 /// A node's memory for requests, and its codec threads. The threads end when this is dropped.
@@ -123,11 +136,13 @@ impl Scheduler {
         // Bodies get a quarter. A small node gives them up to half, so that the largest secret
         // fits.
         let body_bytes = (memory_bytes / 4).max(SECRET_BYTES_MAX.min(memory_bytes / 2));
-        let budget = |bytes| Budget::new(bytes, queue_timeout, rt.clone());
+        let job_bytes = memory_bytes - body_bytes;
+        let budget =
+            |bytes, visitor_bytes| Budget::new(bytes, visitor_bytes, queue_timeout, rt.clone());
         Ok(Arc::new(Self {
-            bodies: budget(body_bytes),
-            jobs: budget(memory_bytes - body_bytes),
-            pages: budget(PAGES_BYTES_MAX),
+            bodies: budget(body_bytes, body_bytes / 4 * 3),
+            jobs: budget(job_bytes, job_bytes / 2),
+            pages: budget(PAGES_BYTES_MAX, PAGES_BYTES_MAX / 2),
             own_threads: Arc::new(Semaphore::new(threads)),
             visitor_threads: Arc::new(Semaphore::new(threads)),
             runnable,
@@ -152,14 +167,19 @@ impl Scheduler {
         job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T, SchedulerError> {
         check_size(bytes, self.jobs.bytes())?;
-        let threads = match requester {
-            Requester::Own => &self.own_threads,
-            Requester::Visitor { .. } => &self.visitor_threads,
+        let (threads, client_bytes) = match requester {
+            Requester::Own => (&self.own_threads, bytes),
+            // A large job must not wait until its address has read all earlier responses, because
+            // many people may be behind one address.
+            Requester::Visitor { .. } => {
+                (&self.visitor_threads, bytes.min(self.jobs.address_share_bytes / 2))
+            }
         };
         let waiting = async {
             let _queued = QueuedJob::new(self);
+            let client_share = self.jobs.client_share(requester, client_bytes).await;
             let thread = acquire(threads, 1).await;
-            (thread, self.jobs.wait_for(requester, bytes).await)
+            (thread, self.jobs.wait_for(requester, client_share, bytes).await)
         };
         let busy = SchedulerError::Busy { timeout: self.queue_timeout };
         let (thread, memory) = timeout(self.queue_timeout, waiting).await.map_err(|_| busy)?;
@@ -224,11 +244,17 @@ impl Drop for CancelOnDrop {
 pub struct Budget {
     bytes: AtomicU64,
     all: Arc<Semaphore>,
-    /// A request first takes its memory from the share of its side, and only then from `all`. So
-    /// whoever waits for `all` waits for the other side.
+    /// A request first takes its memory from the share of its client: the own user, or a visitor's
+    /// address. A visitor then takes it from `visitor_share`. Only then does it wait for `all`. So
+    /// a client that asks for too much delays only itself.
     own_share: Arc<Semaphore>,
+    /// The shares of the addresses that have memory, or wait for some.
+    address_shares: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
+    address_share_bytes: u64,
     visitor_share: Arc<Semaphore>,
     visitor_share_bytes: u64,
+    /// The sum of all uploads so far.
+    arrived_bytes: AtomicU64,
     /// Notified while the own user waits for visitors.
     wanted: Arc<Notify>,
     queue_timeout: Duration,
@@ -236,15 +262,16 @@ pub struct Budget {
 }
 
 impl Budget {
-    fn new(bytes: u64, queue_timeout: Duration, rt: ClientRt) -> Self {
-        let semaphore =
-            |bytes: u64| Arc::new(Semaphore::new(bytes.div_ceil(PERMIT_BYTES) as usize));
+    fn new(bytes: u64, visitor_share_bytes: u64, queue_timeout: Duration, rt: ClientRt) -> Self {
         Self {
             bytes: AtomicU64::new(bytes),
             all: semaphore(bytes),
             own_share: semaphore(bytes),
-            visitor_share: semaphore(bytes / 2),
-            visitor_share_bytes: bytes / 2,
+            address_shares: Mutex::default(),
+            address_share_bytes: bytes / 2,
+            visitor_share: semaphore(visitor_share_bytes),
+            visitor_share_bytes,
+            arrived_bytes: AtomicU64::new(0),
             wanted: Arc::default(),
             queue_timeout,
             rt,
@@ -268,7 +295,13 @@ impl Budget {
         self.bytes.fetch_sub(removed * PERMIT_BYTES, Ordering::Relaxed);
     }
 
-    /// Waits until `bytes` are free. Cancel-safe.
+    /// Notes that `bytes` of an upload have arrived.
+    pub fn record_arrival(&self, bytes: u64) {
+        self.arrived_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Waits until `bytes` are free. While other uploads make progress, that may take longer than
+    /// the queue's timeout. Cancel-safe.
     ///
     /// # Errors
     /// [`SchedulerError::TooLarge`] if they never are, and [`SchedulerError::Busy`].
@@ -279,30 +312,68 @@ impl Budget {
     ) -> Result<Reservation, SchedulerError> {
         match requester {
             Requester::Own => check_size(bytes, self.bytes())?,
-            Requester::Visitor { .. } => check_size(bytes, self.visitor_share_bytes)?,
+            Requester::Visitor { .. } => check_size(bytes, self.address_share_bytes)?,
         }
-        let waiting = timeout(self.queue_timeout, self.wait_for(requester, bytes));
-        waiting.await.map_err(|_| SchedulerError::Busy { timeout: self.queue_timeout })
+        let mut waiting = std::pin::pin!(async {
+            let client_share = self.client_share(requester, bytes).await;
+            self.wait_for(requester, client_share, bytes).await
+        });
+        let started = clock::now();
+        loop {
+            let arrived_before = self.arrived_bytes.load(Ordering::Relaxed);
+            if let Ok(reservation) = timeout(self.queue_timeout, &mut waiting).await {
+                return Ok(reservation);
+            }
+            let progress_bytes = self.arrived_bytes.load(Ordering::Relaxed) - arrived_before;
+            if progress_bytes < PROGRESS_BYTES_MIN || started.elapsed() >= TRANSFER_TIMEOUT {
+                return Err(SchedulerError::Busy { timeout: started.elapsed() });
+            }
+        }
     }
 
-    async fn wait_for(&self, requester: &Requester, bytes: u64) -> Reservation {
+    /// Waits for `bytes` of the share of the own user, or of a visitor's address.
+    async fn client_share(&self, requester: &Requester, bytes: u64) -> OwnedSemaphorePermit {
+        let share = match requester {
+            Requester::Own => Arc::clone(&self.own_share),
+            Requester::Visitor { address, .. } => self.address_share(*address),
+        };
+        acquire(&share, permits(bytes)).await
+    }
+
+    fn address_share(&self, address: IpAddr) -> Arc<Semaphore> {
+        let mut shares = self.address_shares.lock();
+        if let Some(share) = shares.get(&address).and_then(Weak::upgrade) {
+            return share;
+        }
+        shares.retain(|_, share| share.strong_count() > 0);
+        let share = semaphore(self.address_share_bytes);
+        shares.insert(address, Arc::downgrade(&share));
+        share
+    }
+
+    async fn wait_for(
+        &self,
+        requester: &Requester,
+        client_share: OwnedSemaphorePermit,
+        bytes: u64,
+    ) -> Reservation {
         match requester {
             Requester::Own => {
-                let share = acquire(&self.own_share, permits(bytes)).await;
                 let mut acquiring = std::pin::pin!(acquire(&self.all, permits(bytes)));
-                loop {
+                let memory = loop {
                     match timeout(EVICTION_INTERVAL, &mut acquiring).await {
-                        Ok(memory) => return Reservation { share, memory, _eviction: None },
+                        Ok(memory) => break memory,
                         Err(_) => self.wanted.notify_waiters(),
                     }
-                }
+                };
+                Reservation { memory, client_share, visitor_share: None, _eviction: None }
             }
-            Requester::Visitor { connection } => {
+            Requester::Visitor { connection, .. } => {
                 let share_bytes = bytes.min(self.visitor_share_bytes);
-                let share = acquire(&self.visitor_share, permits(share_bytes)).await;
+                let visitor_share = Some(acquire(&self.visitor_share, permits(share_bytes)).await);
                 let memory = acquire(&self.all, permits(bytes)).await;
                 let eviction = self.evict_when_wanted(connection.clone());
-                Reservation { share, memory, _eviction: Some(eviction) }
+                Reservation { memory, client_share, visitor_share, _eviction: Some(eviction) }
             }
         }
     }
@@ -322,7 +393,9 @@ impl Budget {
 #[derive(Debug)]
 pub struct Reservation {
     memory: OwnedSemaphorePermit,
-    share: OwnedSemaphorePermit,
+    client_share: OwnedSemaphorePermit,
+    /// Only a visitor has this, until its response is ready.
+    visitor_share: Option<OwnedSemaphorePermit>,
     /// Only a visitor has this task.
     _eviction: Option<AbortOnDropHandle<()>>,
 }
@@ -330,15 +403,26 @@ pub struct Reservation {
 impl Reservation {
     /// Releases what exceeds `bytes`.
     pub fn shrink(&mut self, bytes: u64) {
-        for permit in [&mut self.memory, &mut self.share] {
+        let shares = [&mut self.memory, &mut self.client_share].into_iter();
+        for permit in shares.chain(&mut self.visitor_share) {
             let excess = permit.num_permits().saturating_sub(permits(bytes) as usize);
             drop(permit.split(excess));
         }
+    }
+
+    /// Returns the reservation of a response of `bytes`, for which other visitors need not wait.
+    pub fn into_response(mut self, bytes: u64) -> Self {
+        self.shrink(bytes);
+        Self { visitor_share: None, ..self }
     }
 }
 
 fn check_size(bytes: u64, max_bytes: u64) -> Result<(), SchedulerError> {
     if bytes > max_bytes { Err(SchedulerError::TooLarge { bytes, max_bytes }) } else { Ok(()) }
+}
+
+fn semaphore(bytes: u64) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(bytes.div_ceil(PERMIT_BYTES) as usize))
 }
 
 fn permits(bytes: u64) -> u32 {
@@ -356,7 +440,6 @@ mod tests {
 
     use futures_util::poll;
     use stegcluster_imaging::cancel::checkpoint;
-    use stegcluster_platform::clock;
 
     use super::*;
 
@@ -371,8 +454,15 @@ mod tests {
         Scheduler::start(limits, &rt, Arc::new(Metrics::new()), CodecBacklog::default()).unwrap()
     }
 
+    fn visitor_at(host: u8) -> Requester {
+        Requester::Visitor {
+            address: [10, 0, 0, host].into(),
+            connection: CancellationToken::new(),
+        }
+    }
+
     fn visitor() -> Requester {
-        Requester::Visitor { connection: CancellationToken::new() }
+        visitor_at(1)
     }
 
     fn endless_job(started: oneshot::Sender<()>) -> impl FnOnce(Reservation) {
@@ -403,7 +493,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_visitors_leave_half_of_the_memory_to_the_own_user() {
+    async fn one_address_leaves_half_of_the_memory_to_the_own_user() {
         let bodies = &scheduler().bodies;
         let visitor = visitor();
         let error = bodies.reserve(&visitor, 33 * MIB).await.unwrap_err();
@@ -417,10 +507,52 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn uploads_of_one_address_leave_a_quarter_to_other_visitors_and_one_to_the_own_user() {
+        let bodies = &scheduler().bodies;
+        let [dripping, second, third] = [1, 2, 3].map(visitor_at);
+        let held = bodies.reserve(&dripping, 32 * MIB).await.unwrap();
+        let mut further = Box::pin(bodies.reserve(&dripping, 32 * MIB));
+        assert!(poll!(&mut further).is_pending());
+        let other = bodies.reserve(&second, 16 * MIB).await.unwrap();
+        assert!(poll!(pin!(bodies.reserve(&third, MIB))).is_pending());
+        assert!(poll!(pin!(bodies.reserve(&Requester::Own, 16 * MIB))).is_ready());
+
+        drop((held, further, other));
+        let _last = bodies.reserve(&visitor_at(4), MIB).await.unwrap();
+        assert_eq!(bodies.address_shares.lock().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dripping_upload_does_not_extend_the_wait_for_memory() {
+        let bodies = &scheduler().bodies;
+        let _held = bodies.reserve(&Requester::Own, 64 * MIB).await.unwrap();
+        let mut waiting = pin!(bodies.reserve(&Requester::Own, MIB));
+        assert!(poll!(&mut waiting).is_pending());
+        bodies.record_arrival(PROGRESS_BYTES_MIN - 1);
+        assert_eq!(waiting.await.unwrap_err(), SchedulerError::Busy { timeout: QUEUE_TIMEOUT });
+    }
+
+    #[tokio::test]
+    async fn unread_responses_delay_only_their_own_address_and_only_if_they_are_many() {
+        let scheduler = scheduler();
+        let [reader, other] = [1, 2].map(visitor_at);
+        let respond = |memory: Reservation| memory.into_response(40 * MIB);
+        let _first = scheduler.run(&reader, 50 * MIB, respond).await.unwrap();
+        // These jobs take the whole share of the visitors.
+        scheduler.run(&reader, 150 * MIB, drop).await.unwrap();
+        let _second = scheduler.run(&reader, 50 * MIB, respond).await.unwrap();
+        let mut third = pin!(scheduler.run(&reader, 50 * MIB, respond));
+        assert!(poll!(&mut third).is_pending());
+        scheduler.run(&other, 110 * MIB, drop).await.unwrap();
+        assert!(poll!(&mut third).is_pending());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn visitor_is_disconnected_only_after_its_grace_and_in_the_way_of_the_own_user() {
         let jobs = &scheduler().jobs;
         let connection = CancellationToken::new();
-        let slow = Requester::Visitor { connection: connection.clone() };
+        let slow =
+            Requester::Visitor { address: [10, 0, 0, 9].into(), connection: connection.clone() };
         let held = jobs.reserve(&slow, 96 * MIB).await.unwrap();
         jobs.reserve(&visitor(), MIB).await.unwrap_err();
         let own = jobs.reserve(&Requester::Own, 96 * MIB).await.unwrap();

@@ -17,7 +17,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Reads until the server closes the connection.
-fn read_to_end(stream: &mut TcpStream) -> String {
+pub fn read_to_end(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     // A reset is no failure: the data sent before it has been read.
     if let Err(error) = stream.read_to_end(&mut bytes) {
@@ -35,16 +35,16 @@ fn send(port: u16, request: &[u8]) -> (u16, String) {
     (status(&response), response)
 }
 
-fn status(response: &str) -> u16 {
+pub fn status(response: &str) -> u16 {
     response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
 }
 
-fn get(path: &str, headers: &str) -> String {
+pub fn get(path: &str, headers: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
 }
 
 /// Returns the head of a multipart request with the given `Content-Length`.
-fn form_head(length: usize) -> String {
+pub fn form_head(length: usize) -> String {
     format!(
         "POST /api/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: \
          multipart/form-data; boundary=B\r\ncontent-length: {length}\r\n\r\n"
@@ -178,7 +178,7 @@ fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
 
 /// Connects from `127.0.0.host`, which a node takes for another machine.
 #[cfg(target_os = "linux")]
-fn connect_from(host: u8, port: u16) -> TcpStream {
+pub fn connect_from(host: u8, port: u16) -> TcpStream {
     use socket2::{Domain, Socket, Type};
     use std::net::SocketAddr;
 
@@ -248,7 +248,7 @@ fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
 }
 
 /// Returns a black PNG: a few kilobytes that decode to megabytes.
-fn blank_png(width: u32, height: u32) -> Vec<u8> {
+pub fn blank_png(width: u32, height: u32) -> Vec<u8> {
     let mut file = Vec::new();
     let mut encoder = png::Encoder::new(&mut file, width, height);
     encoder.set_color(png::ColorType::Rgb);

@@ -39,6 +39,8 @@ mod events;
 #[cfg(target_os = "linux")]
 mod every_command;
 mod failover;
+#[cfg(target_os = "linux")]
+mod floods;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod guide;

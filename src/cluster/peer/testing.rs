@@ -30,6 +30,7 @@ pub(crate) async fn serve(
         idle_max: Duration::from_secs(60),
         linger: Duration::ZERO,
         drain_max: Duration::ZERO,
+        visitor_runtime: None,
     };
     let stop = CancellationToken::new();
     let until = stop.clone();

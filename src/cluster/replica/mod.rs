@@ -237,6 +237,7 @@ impl Replica {
             idle_max: limits::PEER_IDLE_TIMEOUT,
             linger: Duration::ZERO,
             drain_max: Duration::ZERO,
+            visitor_runtime: None,
         };
         let service = routes.into_service(self.links.sender().clone(), self.links.faults().clone());
         let stop = self.rt.token().clone();

@@ -134,6 +134,33 @@ fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> 
     Ok(())
 }
 
+/// Makes the kernel take further bytes only when it has sent most of the earlier ones. It would
+/// otherwise buffer megabytes, and a client that reads slowly would look as if it had stalled.
+#[cfg(all(target_os = "linux", not(feature = "simulation")))]
+fn limit_unsent_bytes(stream: &TcpStream) -> io::Result<()> {
+    const UNSENT_BYTES_MAX: u32 = 32 * 1024;
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
+}
+
+/// Other systems have small send buffers.
+#[cfg(any(not(target_os = "linux"), feature = "simulation"))]
+fn limit_unsent_bytes(_stream: &TcpStream) -> io::Result<()> {
+    Ok(())
+}
+
+/// Lets the threads of `runtime` wait for the events of `stream`.
+#[cfg(not(feature = "simulation"))]
+fn move_to_runtime(stream: TcpStream, runtime: &tokio::runtime::Handle) -> io::Result<TcpStream> {
+    let _entered = runtime.enter();
+    TcpStream::from_std(stream.into_std()?)
+}
+
+/// A simulation has only one runtime.
+#[cfg(feature = "simulation")]
+fn move_to_runtime(stream: TcpStream, _runtime: &tokio::runtime::Handle) -> io::Result<TcpStream> {
+    Ok(stream)
+}
+
 /// Chooses whether closing `stream` resets its connection. A reset is one packet, but discards the
 /// data that the other end has not acknowledged. An orderly close takes four packets.
 #[cfg(not(feature = "simulation"))]

@@ -15,7 +15,9 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
+use parking_lot::Mutex;
+use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +29,7 @@ use super::handshake::{self, EstablishedConn, PortSecurity};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
 pub use super::write_watch::WriteGuard;
-use super::write_watch::{Unflushed, WatchedStream};
+use super::write_watch::{ResponseKind, Responses, WatchedStream};
 use super::{TcpListener, TcpStream, TrafficClass};
 use crate::auth::{KeyKind, PeerAuth};
 
@@ -46,6 +48,9 @@ pub struct ServeLimits {
     pub linger: Duration,
     /// How long requests in progress may take after `linger`.
     pub drain_max: Duration,
+    /// Serves the connections of other machines, so that they cannot delay those of this machine.
+    /// `None` serves all on the caller's runtime.
+    pub visitor_runtime: Option<Handle>,
 }
 
 impl ServeLimits {
@@ -138,7 +143,14 @@ pub async fn serve<F, S, B>(
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         let Ok(local) = stream.local_addr() else { return };
-        let admitted = limiter.acquire(remote_address(client, local));
+        let remote = remote_address(client, local);
+        let admitted = limiter.acquire(remote);
+        let visitor_runtime = remote.and(port.limits.visitor_runtime.clone());
+        let stream = match &visitor_runtime {
+            Some(runtime) => super::move_to_runtime(stream, runtime),
+            None => Ok(stream),
+        };
+        let Ok(stream) = stream else { return };
         let service_for = Arc::clone(&service_for);
         let port = Arc::clone(&port);
         let serving = async move {
@@ -148,7 +160,7 @@ pub async fn serve<F, S, B>(
             };
             let Some(conn) = port.handshake(stream, client).await else { return };
             if let PortSecurity::Peers(_, callers) = &port.security
-                && remote_address(client, local).is_some()
+                && remote.is_some()
             {
                 callers.record_other_machine();
             }
@@ -162,7 +174,7 @@ pub async fn serve<F, S, B>(
         };
         #[cfg(feature = "simulation")]
         let serving = crate::sim::process::hosted(serving);
-        let _task = connections.spawn(serving);
+        let _task = connections.spawn_on(serving, &visitor_runtime.unwrap_or_else(Handle::current));
         #[cfg(feature = "simulation")]
         crate::sim::process::register_task(_task.abort_handle());
     };
@@ -187,14 +199,14 @@ pub async fn serve<F, S, B>(
 struct GuardedBody<B> {
     body: Pin<Box<B>>,
     write_guard: Option<WriteGuard>,
-    unflushed: Unflushed,
+    responses: Arc<Mutex<Responses>>,
 }
 
 impl<B> Drop for GuardedBody<B> {
     fn drop(&mut self) {
         // hyper drops a body as soon as it has queued the last chunk.
         if let Some(guard) = self.write_guard.take() {
-            self.unflushed.lock().push(guard);
+            self.responses.lock().unflushed.push(guard);
         }
     }
 }
@@ -239,18 +251,22 @@ impl Port {
         B: Body<Data = Bytes> + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let unflushed = Unflushed::default();
-        let stream = WatchedStream::new(conn.stream, RESPONSE_TIMEOUT, Arc::clone(&unflushed));
+        let responses = Arc::<Mutex<Responses>>::default();
+        let stream = WatchedStream::new(conn.stream, Arc::clone(&responses));
         let stop = self.stop.clone();
         let service = service_fn(move |request| {
             let stop = stop.clone();
-            let unflushed = Arc::clone(&unflushed);
+            let responses = Arc::clone(&responses);
             inner.call(request).map_ok(move |mut response| {
+                responses.lock().kind = match response.body().size_hint().exact() {
+                    Some(_) => ResponseKind::Buffered,
+                    None => ResponseKind::Streamed,
+                };
                 let write_guard = response.extensions_mut().remove();
                 close_on_shutdown(response, &stop).map(|body| GuardedBody {
                     body: Box::pin(body),
                     write_guard,
-                    unflushed,
+                    responses,
                 })
             })
         });
@@ -312,6 +328,11 @@ impl Port {
     async fn handshake(&self, stream: TcpStream, client: SocketAddr) -> Option<EstablishedConn> {
         if let Err(error) = super::limit_silence(&stream, self.silence_max()) {
             tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
+        }
+        if matches!(self.security, PortSecurity::Clients(_))
+            && let Err(error) = super::limit_unsent_bytes(&stream)
+        {
+            tracing::debug!(%client, cause = %error, "the send buffer cannot be limited");
         }
         let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {
@@ -457,6 +478,7 @@ mod tests {
             idle_max: NEVER,
             linger: NEVER,
             drain_max: NEVER,
+            visitor_runtime: None,
         };
         let (sender, mut responses) = tokio::sync::mpsc::channel(1);
         let respond = move |_| {

@@ -135,7 +135,7 @@ pub(super) fn requester(conn: &ClientService, head: &Parts) -> Requester {
     if remote_address(conn.client, conn.server).is_none() && is_local(conn, head) {
         Requester::Own
     } else {
-        Requester::Visitor { connection: conn.disconnect.clone() }
+        Requester::Visitor { address: conn.client.ip(), connection: conn.disconnect.clone() }
     }
 }
 

@@ -10,7 +10,7 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Body;
-use stegcluster_api::limits::{BODY_DISCARD_TIMEOUT, BODY_READ_TIMEOUT};
+use stegcluster_api::limits::{BODY_DISCARD_TIMEOUT, STALL_TIMEOUT, TRANSFER_TIMEOUT};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -79,7 +79,8 @@ impl Upload {
             None => bytes_max.min(service.deps().scheduler.bodies.bytes() / 2),
         };
         let mut memory = service.reserve_body(reserved_bytes).await?;
-        let body = self.read_small(reserved_bytes).await?;
+        let on_chunk = |bytes| service.deps().scheduler.bodies.record_arrival(bytes);
+        let body = self.receive(reserved_bytes, on_chunk).await?;
         memory.shrink(body.len() as u64);
         service.keep_body(memory);
         Ok(body)
@@ -88,8 +89,13 @@ impl Upload {
     /// Reads the body without reserving memory, so it also works on an overloaded node.
     ///
     /// # Errors
-    /// The body is larger than `bytes_max`, too slow, or truncated.
+    /// The body is larger than `bytes_max`, stalled, too slow, or truncated.
     pub async fn read_small(&self, bytes_max: u64) -> HttpResult<Bytes> {
+        self.receive(bytes_max, |_| {}).await
+    }
+
+    /// Reads the body, and calls `on_chunk` with the size of each part that arrives.
+    async fn receive(&self, bytes_max: u64, on_chunk: impl Fn(u64)) -> HttpResult<Bytes> {
         let too_large = HttpError::BodyTooLarge { bytes_max };
         let capacity = self.declared_bytes.unwrap_or(0);
         if capacity > bytes_max {
@@ -99,7 +105,9 @@ impl Upload {
         reader.remainder = Remainder::Drain;
         let reading = async {
             let mut buffer = Vec::with_capacity(capacity as usize);
-            while let Some(frame) = reader.body.frame().await {
+            loop {
+                let next = timeout(STALL_TIMEOUT, reader.body.frame()).await;
+                let Some(frame) = next.map_err(|_| HttpError::BodyStalled)? else { break };
                 let frame = frame.map_err(|()| HttpError::BodyTruncated)?;
                 // Trailers count as an empty chunk.
                 let chunk = frame.into_data().unwrap_or_default();
@@ -107,13 +115,16 @@ impl Upload {
                     return Err(too_large);
                 }
                 buffer.extend_from_slice(&chunk);
+                on_chunk(chunk.len() as u64);
             }
             buffer.shrink_to_fit();
             Ok(Bytes::from(buffer))
         };
         let result =
-            timeout(BODY_READ_TIMEOUT, reading).await.unwrap_or(Err(HttpError::BodyTooSlow));
-        if matches!(result, Err(HttpError::BodyTooSlow | HttpError::BodyTruncated)) {
+            timeout(TRANSFER_TIMEOUT, reading).await.unwrap_or(Err(HttpError::BodyTooSlow));
+        if let Err(HttpError::BodyStalled | HttpError::BodyTooSlow | HttpError::BodyTruncated) =
+            result
+        {
             reader.remainder = Remainder::Close;
         }
         result
@@ -146,9 +157,11 @@ mod tests {
     use futures_util::{Stream, StreamExt as _, stream};
     use http_body_util::{Full, StreamBody};
     use hyper::body::Frame;
-    use stegcluster_api::limits::BODY_BYTES_MAX;
+    use stegcluster_api::limits::{BODY_BYTES_MAX, QUEUE_TIMEOUT};
 
     use super::*;
+    use crate::scheduler::Requester;
+    use crate::service::Clearance;
     use crate::service::testing::TestService;
 
     const MIB: usize = 1 << 20;
@@ -176,15 +189,46 @@ mod tests {
         assert!(matches!(result, Err(HttpError::BodyTooLarge { bytes_max: 0x200_0000 })));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn slow_body_is_rejected_and_not_drained() {
-        let upload = chunked(stream::repeat(Bytes::from_static(b"x")).then(async |byte| {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+    /// Returns a body of `bytes`, with a pause before each of them.
+    fn dripping(bytes: usize, pause: Duration) -> Upload {
+        chunked(stream::repeat(Bytes::from_static(b"x")).take(bytes).then(move |byte| async move {
+            tokio::time::sleep(pause).await;
             byte
-        }));
+        }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_body_arrives_but_a_stalled_or_endless_one_is_rejected_and_not_drained() {
+        let short_pause = STALL_TIMEOUT - Duration::from_secs(1);
+        assert_eq!(dripping(60, short_pause).read_small(1000).await.unwrap().len(), 60);
+
         let started = tokio::time::Instant::now();
-        assert!(matches!(upload.read_small(1000).await, Err(HttpError::BodyTooSlow)));
-        assert!(!upload.discard_rest().await);
-        assert!(started.elapsed() < BODY_READ_TIMEOUT + BODY_DISCARD_TIMEOUT);
+        let stalled = dripping(60, 2 * STALL_TIMEOUT);
+        assert!(matches!(stalled.read_small(1000).await, Err(HttpError::BodyStalled)));
+        assert!(!stalled.discard_rest().await);
+        assert_eq!(started.elapsed(), STALL_TIMEOUT);
+
+        let started = tokio::time::Instant::now();
+        let endless = dripping(1000, short_pause);
+        assert!(matches!(endless.read_small(1000).await, Err(HttpError::BodyTooSlow)));
+        assert!(!endless.discard_rest().await);
+        assert_eq!(started.elapsed(), TRANSFER_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn body_waits_for_memory_as_long_as_the_upload_before_it_makes_progress() {
+        let fixture = TestService::new();
+        let request = || fixture.service.for_request(Requester::Own, Clearance::Reader);
+        let slow = chunked(stream::repeat(Bytes::from(vec![0; MIB])).take(20).then(async |part| {
+            tokio::time::sleep(STALL_TIMEOUT / 2).await;
+            part
+        }));
+        let all_bytes = fixture.service.deps().scheduler.bodies.bytes() as usize;
+        let waiting = Upload::new(&HeaderMap::new(), Full::new(Bytes::from(vec![0; all_bytes])));
+        let read = async |upload: Upload| upload.read(&request(), BODY_BYTES_MAX).await.unwrap();
+        let started = tokio::time::Instant::now();
+        let (first, second) = tokio::join!(read(slow), read(waiting));
+        assert_eq!((first.len(), second.len()), (20 * MIB, all_bytes));
+        assert!(started.elapsed() > 3 * QUEUE_TIMEOUT);
     }
 }

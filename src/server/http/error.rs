@@ -44,7 +44,15 @@ pub enum HttpError {
     BadRequest(String),
     #[error("the request body is larger than {bytes_max} bytes")]
     BodyTooLarge { bytes_max: u64 },
-    #[error("the request body did not arrive within {} s", limits::BODY_READ_TIMEOUT.as_secs())]
+    #[error(
+        "no part of the upload has arrived for {} s; check the network, and send it again",
+        limits::STALL_TIMEOUT.as_secs()
+    )]
+    BodyStalled,
+    #[error(
+        "the upload took more than {} minutes; send a smaller file, or use a faster network",
+        limits::TRANSFER_TIMEOUT.as_secs() / 60
+    )]
     BodyTooSlow,
     #[error("the body was truncated")]
     BodyTruncated,
@@ -128,7 +136,9 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::Service(error) => classify_service(error),
         HttpError::BadRequest(_) | HttpError::BodyTruncated => (S::BAD_REQUEST, Code::BadRequest),
         HttpError::BodyTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
-        HttpError::BodyTooSlow => (S::REQUEST_TIMEOUT, Code::RequestTimeout),
+        HttpError::BodyStalled | HttpError::BodyTooSlow => {
+            (S::REQUEST_TIMEOUT, Code::RequestTimeout)
+        }
         HttpError::TargetTooLong => (S::URI_TOO_LONG, Code::TooLarge),
         HttpError::TooManyStreams(ConnLimitError::Total) => (S::SERVICE_UNAVAILABLE, Code::Busy),
         HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
@@ -407,6 +417,7 @@ mod tests {
             (HttpError::InsufficientRole { has: Role::Read, needed: Role::Admin }, 403, false),
             (HttpError::NoSuchPath, 404, false),
             (HttpError::WrongMethod { allowed: "GET" }, 405, false),
+            (HttpError::BodyStalled, 408, false),
             (HttpError::BodyTooSlow, 408, false),
             (HttpError::BodyTooLarge { bytes_max: 1 }, 413, false),
             (HttpError::TargetTooLong, 414, false),

@@ -222,7 +222,7 @@ fn describe_as_bytes(response: &mut Value) {
 /// Returns all responses other than 200, by status.
 fn shared_responses() -> Value {
     use Code::*;
-    let too_slow = HttpError::BodyTooSlow.to_string();
+    let too_slow = format!("{}. Or {}", HttpError::BodyStalled, HttpError::BodyTooSlow);
     let too_long = HttpError::TargetTooLong.to_string();
     let errors: [(u16, &[Code], &str); _] = [
         (400, &[BadRequest], "the request is malformed, and the message names the wrong part"),

@@ -19,8 +19,7 @@ use crate::service::Service;
 )]
 pub async fn recipients(service: Service, mut fields: Fields) -> HttpResult {
     let list = fields.file("list")?.unwrap_or_default();
-    let (parsed, mut memory) = service.recipients(list).await?;
+    let (parsed, memory) = service.recipients(list).await?;
     let json = reply::to_json(&parsed.map_err(|error| HttpError::BadRequest(error.to_string()))?);
-    memory.shrink(json.capacity() as u64);
     Ok(reply::json_with_guard(json, memory))
 }

@@ -12,6 +12,8 @@ use serde::Serialize;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use warp::Reply;
 
+use crate::scheduler::Reservation;
+
 type BoxError = Box<dyn Error + Send + Sync>;
 pub type Response = warp::reply::Response;
 
@@ -44,23 +46,25 @@ pub fn json_with_base64<T: Serialize>(body: &T, field: &str, data: &[u8]) -> Vec
     json
 }
 
-/// Wraps `bytes` so that `memory` stays reserved until they are sent.
-pub fn with_guard<T: Send + 'static>(bytes: Bytes, memory: T) -> Bytes {
-    struct GuardedBytes<T> {
+/// Wraps `bytes` so that their part of `memory` stays reserved until they are sent.
+pub fn with_guard(bytes: Bytes, memory: Reservation) -> Bytes {
+    struct GuardedBytes {
         bytes: Bytes,
-        _memory: T,
+        _memory: Reservation,
     }
-    impl<T> AsRef<[u8]> for GuardedBytes<T> {
+    impl AsRef<[u8]> for GuardedBytes {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
+    let memory = memory.into_response(bytes.len() as u64);
     Bytes::from_owner(GuardedBytes { bytes, _memory: memory })
 }
 
-/// Returns a response with a body that is already JSON. `memory` stays reserved until the body is
-/// sent.
-pub fn json_with_guard<T: Send + 'static>(body: Vec<u8>, memory: T) -> Response {
+/// Returns a response with a body that is already JSON. Its part of `memory` stays reserved until
+/// the body is sent.
+pub fn json_with_guard(mut body: Vec<u8>, memory: Reservation) -> Response {
+    body.shrink_to_fit();
     bytes(StatusCode::OK, "application/json", with_guard(body.into(), memory))
 }
 

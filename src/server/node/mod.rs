@@ -478,6 +478,7 @@ impl Node {
             idle_max: limits::CLIENT_IDLE_TIMEOUT,
             linger: limits::LINGER,
             drain_max: limits::DRAIN_TIMEOUT,
+            visitor_runtime: Some(self.runtimes.visitors()),
         };
         let stop = client_rt.token().child_token();
         let access = self.access;

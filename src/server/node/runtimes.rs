@@ -1,10 +1,13 @@
-//! The two tokio runtimes of a node: one for Raft, and one with lower priority for clients.
+//! The tokio runtimes of a node: one for Raft, and two with lower priority for clients.
+//!
+//! Clients on other machines, the *visitors*, have a runtime of their own. A runtime serves its
+//! tasks in turn, so each step of the own user's request would otherwise wait for all visitors.
 
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
 use stegcluster_platform::rt::{self, ClientRt, RaftRt};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Two threads are enough for Raft and the messages of peers. More would only add context switches.
 const RAFT_THREADS_MAX: usize = 2;
@@ -12,7 +15,10 @@ const RAFT_THREADS_MAX: usize = 2;
 /// thread gave up to 20 % more commits than two threads, and used a sixth less CPU when idle.
 const FEW_CORES: usize = 2;
 const CLIENT_THREADS: usize = 2;
-/// Niceness added to the client runtime's threads: when all cores are busy, Raft goes first.
+/// The threads on which visitors' requests may block. More of them would take the cores from the
+/// own user.
+const VISITOR_BLOCKING_THREADS_MAX: usize = 4;
+/// Niceness added to the threads that serve clients: when all cores are busy, Raft goes first.
 const CLIENT_NICENESS: i32 = 5;
 /// How long shutdown waits for tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
@@ -31,10 +37,11 @@ struct OwnedRuntimes {
     raft: Runtime,
     /// Keeps the client runtime alive.
     _client: Runtime,
+    visitors: Runtime,
 }
 
 impl Runtimes {
-    /// Starts both runtimes.
+    /// Starts the runtimes.
     ///
     /// # Errors
     /// The threads cannot be started.
@@ -44,17 +51,19 @@ impl Runtimes {
             .thread_name("raft")
             .enable_all()
             .build()?;
-        let client = Builder::new_multi_thread()
-            .worker_threads(CLIENT_THREADS)
-            .thread_name("client")
-            .on_thread_start(|| rt::lower_priority(CLIENT_NICENESS))
-            .enable_all()
-            .build()?;
+        let client = client_builder("client").build()?;
+        let visitors =
+            client_builder("visitor").max_blocking_threads(VISITOR_BLOCKING_THREADS_MAX).build()?;
         Ok(Self {
             raft: RaftRt::new(raft.handle().clone()),
             client: ClientRt::new(client.handle().clone()),
-            owned: std::sync::Arc::new(OwnedRuntimes { raft, _client: client }),
+            owned: std::sync::Arc::new(OwnedRuntimes { raft, _client: client, visitors }),
         })
+    }
+
+    /// Returns the runtime for the connections of other machines.
+    pub fn visitors(&self) -> Handle {
+        self.owned.visitors.handle().clone()
     }
 
     /// Runs `future` on the Raft runtime, and blocks the current thread until it is done.
@@ -82,6 +91,17 @@ impl Runtimes {
         #[allow(clippy::mem_forget, reason = "a runtime that is dropped waits for its threads")]
         std::mem::forget(self.clone());
     }
+}
+
+/// Returns the settings of a runtime that serves clients.
+fn client_builder(thread_name: &str) -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder
+        .worker_threads(CLIENT_THREADS)
+        .thread_name(thread_name)
+        .on_thread_start(|| rt::lower_priority(CLIENT_NICENESS))
+        .enable_all();
+    builder
 }
 
 /// Returns the number of Raft threads for the available cores.

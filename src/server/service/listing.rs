@@ -47,7 +47,7 @@ impl Service {
             let records = records.into_iter().map(RecordView::from).collect();
             Ok(RecordsResponse { records, next, total: ledger.head()?.records, consistency })
         };
-        self.deps().rt.blocking(read).await
+        self.blocking(read).await
     }
 }
 

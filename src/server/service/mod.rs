@@ -326,7 +326,13 @@ impl Service {
             let _body = body;
             job()
         };
-        self.deps().rt.blocking(job).await
+        self.request_rt().blocking(job).await
+    }
+
+    /// Returns the runtime that serves this request's connection. So the work of visitors stays on
+    /// their threads.
+    fn request_rt(&self) -> ClientRt {
+        self.deps().rt.on_current_runtime()
     }
 
     /// Returns the service's dependencies.
@@ -341,7 +347,7 @@ impl Service {
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         // Joining fails if the task panicked (already logged) or the runtime shut down.
-        let joined = self.deps().rt.spawn(name, work).await;
+        let joined = self.request_rt().spawn(name, work).await;
         joined.unwrap_or_else(|error| {
             Err(if error.is_panic() { ServiceError::Panicked } else { ServiceError::Stopping })
         })

@@ -29,7 +29,7 @@ impl Service {
         read: impl FnOnce(&Ledger) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T> {
         let ledger = self.ledger_view(consistency).await?;
-        Ok(self.deps().rt.blocking(move || read(&ledger)).await?)
+        Ok(self.blocking(move || read(&ledger)).await?)
     }
 
     /// Returns this node's copy of the ledger, once the copy is as fresh as `consistency` requires.

@@ -120,7 +120,7 @@ impl Service {
             .retain(|file| response.images.iter().any(|it| it.original_sha256 == file.marked_as));
         let mut infos = infos_of(&originals);
         infos.extend(info);
-        let write = move |mut memory: Reservation| {
+        let write = move |memory: Reservation| {
             let report = Report {
                 name: &name,
                 file: &image,
@@ -133,8 +133,8 @@ impl Service {
                 is_stale: consistency == Consistency::Stale,
                 time_ms: clock::unix_ms(),
             };
-            let page = report.html();
-            memory.shrink(page.capacity() as u64);
+            let mut page = report.html();
+            page.shrink_to_fit();
             (page, memory)
         };
         self.run_job(cost::report(&infos), write).await

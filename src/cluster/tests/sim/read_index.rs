@@ -111,6 +111,7 @@ impl FakeFollower {
                 idle_max: Duration::from_secs(60),
                 linger: Duration::ZERO,
                 drain_max: Duration::ZERO,
+                visitor_runtime: None,
             };
             let guard = PortSecurity::Peers(PeerAuth::Open, Default::default());
             let stop = CancellationToken::new();

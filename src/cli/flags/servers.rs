@@ -13,7 +13,7 @@ use stegcluster_config::nodes::client_addresses;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, TestRun,
-    Token, WORK_TIMEOUTS,
+    Token, WORK_TIMEOUT,
 };
 use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
@@ -233,7 +233,7 @@ pub fn watermark_servers(cluster: &Cluster) -> anyhow::Result<Servers> {
 /// Returns a client of `servers` that waits as long as a node works on an image.
 pub fn watermark_client(servers: Servers) -> Client {
     connect(servers, IMAGE_RETRY_TIMEOUT)
-        .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
+        .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
         .on_exposed_upload(note_exposure)
 }
 

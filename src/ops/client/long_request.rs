@@ -5,23 +5,22 @@
 //! seconds. A node limits the time of each request itself. So the client has to notice a node that
 //! has stopped.
 //!
-//! A probe cannot see that a NAT has dropped the request's connection, or that a load balancer has
-//! given the request to a frozen node. So an attempt also has a timeout, which doubles whenever it
-//! expires.
+//! A probe says nothing about the request's own connection. So a response that has begun must
+//! make progress. Before that, the node may be waiting for memory or working on a job, and only a
+//! generous timeout ends the wait.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::limits::JOB_TIMEOUT_MAX;
+use stegcluster_api::limits::STALL_TIMEOUT;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::{dns, own_address};
 use ureq::Agent;
 
-use super::transport::{self, RawRequest, RawResponse};
+use super::transport::{self, Progress, RawRequest, RawResponse};
 use super::{Client, ClientError, ClientResult, Server, TransportError};
 
 /// The silence after which a user's image goes to another node. That may waste much work.
@@ -30,17 +29,15 @@ pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node is probed after this fraction of the silence that ends its requests.
 const PROBES_PER_SILENCE: u32 = 4;
-/// The timeout of a request's first attempt, and the limit of its growth. The first is twice what a
-/// node allows a small job by default, with its wait in the queue. The last leaves the largest job
-/// two minutes of waiting.
-pub const WORK_TIMEOUTS: RangeInclusive<Duration> =
-    Duration::from_mins(3)..=JOB_TIMEOUT_MAX.saturating_add(Duration::from_mins(2));
+/// How long a node that responds to probes may take for an image. The node's own limits end a
+/// request sooner, so this matters only if a proxy or a NAT has lost the request.
+pub const WORK_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The connections of a client that waits for its nodes' work.
 pub(super) struct LongRequests {
     /// Asks whether a node runs. It allows for a link that an upload fills.
     prober: Agent,
-    work_timeouts: RangeInclusive<Duration>,
+    work_timeout: Duration,
     silence_before_retry: Duration,
     /// One for each of the client's servers.
     watches: Vec<Mutex<ServerWatch>>,
@@ -51,9 +48,8 @@ pub(super) struct LongRequests {
 #[derive(Default)]
 struct ServerWatch {
     idle: Vec<Agent>,
-    /// The agents of the requests in flight, by their threads. The watcher removes those that it
-    /// aborts.
-    in_flight: HashMap<ThreadId, Agent>,
+    /// The requests in flight, by their threads. The watcher removes those that it aborts.
+    in_flight: HashMap<ThreadId, InFlight>,
     /// The server's last sign of life, or the start of the wait for one.
     last_heard: Option<Instant>,
     /// The silence after which the watcher last aborted the requests.
@@ -61,7 +57,35 @@ struct ServerWatch {
     has_watcher: bool,
 }
 
+struct InFlight {
+    agent: Agent,
+    /// When the last part of the response arrived. `None` until the response has begun.
+    received_at: Option<Instant>,
+}
+
 impl ServerWatch {
+    /// Notes a sign of life on the connection of this thread's request.
+    fn record(&mut self, progress: Progress) {
+        let now = clock::now();
+        self.last_heard = Some(now);
+        if let Progress::Received = progress
+            && let Some(request) = self.in_flight.get_mut(&thread::current().id())
+        {
+            request.received_at = Some(now);
+        }
+    }
+
+    /// Closes the connections whose response has stalled.
+    fn abort_stalled(&mut self) {
+        let has_stalled = |at: Instant| at.elapsed() >= STALL_TIMEOUT;
+        for (_, request) in
+            self.in_flight.extract_if(|_, it| it.received_at.is_some_and(has_stalled))
+        {
+            self.aborted_after = STALL_TIMEOUT;
+            request.agent.shutdown();
+        }
+    }
+
     fn silence(&self) -> Duration {
         self.last_heard.map(|at| at.elapsed()).unwrap_or_default()
     }
@@ -78,7 +102,8 @@ impl ServerWatch {
             return;
         }
         self.aborted_after = self.silence();
-        for agent in self.in_flight.drain().map(|(_, agent)| agent).chain(self.idle.drain(..)) {
+        let busy = self.in_flight.drain().map(|(_, request)| request.agent);
+        for agent in busy.chain(self.idle.drain(..)) {
             agent.shutdown();
         }
     }
@@ -86,21 +111,17 @@ impl ServerWatch {
 
 impl Client {
     /// Makes each attempt of a request with retries last as long as its node runs, within
-    /// `work_timeouts`. [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does
+    /// `work_timeout`. [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does
     /// not count the first attempt on each node. A request leaves its node after
     /// `silence_before_retry`, if another one responds.
-    pub fn waiting_for_work(
-        self,
-        work_timeouts: RangeInclusive<Duration>,
-        silence_before_retry: Duration,
-    ) -> Self {
+    pub fn waiting_for_work(self, work_timeout: Duration, silence_before_retry: Duration) -> Self {
         let timeout = silence_before_retry + self.servers.slack;
         let prober = transport::agent(timeout, &self.servers, &self.stop);
         let watches = self.servers.iter().map(|_| Mutex::default()).collect();
         Self {
             long_requests: Some(Arc::new(LongRequests {
                 prober,
-                work_timeouts,
+                work_timeout,
                 silence_before_retry,
                 watches,
             })),
@@ -110,35 +131,23 @@ impl Client {
 }
 
 impl LongRequests {
-    fn timeout(&self, doublings: u32) -> Duration {
-        let doubled = self.work_timeouts.start().saturating_mul(2_u32.saturating_pow(doublings));
-        doubled.min(*self.work_timeouts.end())
-    }
-
-    /// Returns true if `error` is the end of a timeout that can still grow.
-    pub fn may_need_longer(&self, error: &ClientError, doublings: u32) -> bool {
-        matches!(error, ClientError::NoResponse { cause: TransportError::ResponseTimeout, .. })
-            && self.timeout(doublings) < *self.work_timeouts.end()
-    }
-
     /// Sends `request` once, and abandons it if the server at `index` falls silent.
     pub fn send(
         self: &Arc<Self>,
         client: &Client,
         index: usize,
         request: &RawRequest,
-        doublings: u32,
     ) -> ClientResult<RawResponse> {
         let server = client.servers.nth(index);
         let agent = self.begin(client, index);
-        let on_progress = || self.watches[index].lock().last_heard = Some(clock::now());
+        let on_progress = |progress| self.watches[index].lock().record(progress);
         let token = client.servers.token_for(server);
         let result = transport::send_tracked(
             &agent,
             server.url(),
             token,
             request,
-            self.timeout(doublings),
+            self.work_timeout,
             &on_progress,
         );
         let mut watch = self.watches[index].lock();
@@ -169,7 +178,9 @@ impl LongRequests {
         if watch.in_flight.is_empty() {
             watch.last_heard = Some(clock::now());
         }
-        watch.in_flight.insert(thread::current().id(), agent.clone());
+        watch
+            .in_flight
+            .insert(thread::current().id(), InFlight { agent: agent.clone(), received_at: None });
         if !watch.has_watcher {
             let requests = Arc::clone(self);
             let client = client.clone();
@@ -191,6 +202,7 @@ impl LongRequests {
         let interval = self.silence_before_retry / PROBES_PER_SILENCE;
         let mut last_source = None;
         while !client.stop.wait(interval) && watch.lock().keep_watching() {
+            watch.lock().abort_stalled();
             if silence() < interval {
                 continue;
             }

@@ -28,7 +28,7 @@ use ureq::Agent;
 
 pub use error::{ClientError, RetryError, TransportError};
 pub(crate) use error::{missing_files_advice, recovery_advice};
-pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUTS};
+pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUT};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Provenance, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
@@ -450,12 +450,11 @@ impl Client {
         server_index: usize,
         request: &RawRequest,
         remaining: Duration,
-        timeout_doublings: u32,
     ) -> ClientResult<RawResponse> {
         let server = self.servers.nth(server_index);
         self.report_exposure(server, request);
         if let Some(long_requests) = &self.long_requests {
-            return long_requests.send(self, server_index, request, timeout_doublings);
+            return long_requests.send(self, server_index, request);
         }
         let timeout = self.policy.attempt_timeout.min(remaining);
         transport::send(&self.agent, server.url(), self.servers.token_for(server), request, timeout)
@@ -472,7 +471,6 @@ impl Client {
         let preference = self.routing.preference();
         let mut tried = vec![Attempts::default(); self.servers.len()];
         let mut attempts: u32 = 0;
-        let mut timeout_doublings = 0;
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut refused_since = started;
@@ -493,25 +491,10 @@ impl Client {
             };
             attempts += 1;
             tried[server_index].count += 1;
-            let response = self.attempt(server_index, request, remaining, timeout_doublings);
+            let response = self.attempt(server_index, request, remaining);
             self.end_attempt(server_index, response.as_ref().err());
-            if let (Some(long_requests), Err(error)) = (&self.long_requests, &response)
-                && long_requests.may_need_longer(error, timeout_doublings)
-            {
-                if let Some(watchdog) = &watchdog {
-                    watchdog.set_retry_reason(error.retry_message());
-                }
-                timeout_doublings += 1;
-                deadline += now.elapsed();
-                outcome_unknown = true;
-                refused_since = clock::now();
-                last = error.clone();
-                continue;
-            }
             // The time for which a node has worked must leave each other node its attempt.
-            if self.long_requests.is_some()
-                && (attempts - timeout_doublings) as usize <= self.servers.len()
-            {
+            if self.long_requests.is_some() && attempts as usize <= self.servers.len() {
                 deadline += now.elapsed();
             }
             let bytes = request.body.as_ref().map_or(0, Vec::len)

@@ -6,6 +6,8 @@ use std::sync::Mutex;
 
 use stegcluster_api::ident::NodeName;
 
+use stegcluster_api::limits::STALL_TIMEOUT;
+
 use super::*;
 
 /// How a [`MockServer`] handles a request.
@@ -213,7 +215,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         let client = client_with(&[first, &good.server], policy)
             .with_attempt_timeout(Duration::from_millis(1));
         client
-            .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
+            .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
             .commit(&id())
             .unwrap()
             .server_index
@@ -222,7 +224,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         scope.spawn(|| assert_eq!(server_for(&frozen), 1));
         // Two of these requests go to the frozen node, and share one watcher.
         let shared =
-            client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY);
+            client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY);
         for client in [shared.clone(), shared.clone(), shared] {
             scope.spawn(move || assert_eq!(client.commit(&id()).unwrap().server_index, 1));
         }
@@ -243,24 +245,44 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
 }
 
 #[test]
-fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
-    const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
-    std::thread::spawn(move || {
-        let mut connections = listener.incoming().map(Result::unwrap);
-        let _dead = connections.next();
-        for mut stream in connections {
-            read_request(&mut stream);
-            StopSignal::new().wait(FIRST_TIMEOUT * 3 / 2);
-            let body = record_json();
-            let _ =
-                write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        }
+fn stalled_response_is_abandoned_but_a_longer_wait_for_the_job_is_not() {
+    let server_that = |stalls: bool| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let body = record_json();
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        std::thread::spawn(move || {
+            let mut connections = listener.incoming().map(Result::unwrap);
+            let mut first = connections.next().unwrap();
+            read_request(&mut first);
+            let started = clock::now();
+            if stalls {
+                first.write_all(&response.as_bytes()[..response.len() - 1]).unwrap();
+            }
+            // These are the probes, and any repeated request.
+            for mut stream in connections {
+                read_request(&mut stream);
+                let _ = stream.write_all(response.as_bytes());
+                if !stalls && started.elapsed() > STALL_TIMEOUT + SILENCE_BEFORE_RETRY {
+                    return first.write_all(response.as_bytes()).unwrap();
+                }
+            }
+        });
+        server
+    };
+    let attempts = |server: Server| {
+        let client = client(&[&server]).waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY);
+        let response = client.commit(&id()).unwrap();
+        assert!(response.elapsed >= STALL_TIMEOUT);
+        response.attempts
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(attempts(server_that(true)), 2));
+        assert_eq!(attempts(server_that(false)), 1);
     });
-    let policy = RetryPolicy { total_timeout: FIRST_TIMEOUT, ..policy() };
-    let client = client_with(&[&server], policy).waiting_for_work(FIRST_TIMEOUT..=TIMEOUT, TIMEOUT);
-    assert!(client.commit(&id()).unwrap().attempts > 1);
 }
 
 #[test]

@@ -128,7 +128,16 @@ pub fn send(
     request: &RawRequest,
     timeout: Duration,
 ) -> Result<RawResponse, ClientError> {
-    send_tracked(agent, server, token, request, timeout, &|| {})
+    send_tracked(agent, server, token, request, timeout, &|_| {})
+}
+
+/// What has passed through the connection of a request.
+#[derive(Debug, Clone, Copy)]
+pub enum Progress {
+    /// A part of the request's body.
+    Sent,
+    /// The head of the response, or a part of its body.
+    Received,
 }
 
 /// Like [`send`], but calls `on_progress` whenever a part of the request or the response has
@@ -139,7 +148,7 @@ pub fn send_tracked(
     token: Option<&Token>,
     request: &RawRequest,
     timeout: Duration,
-    on_progress: &dyn Fn(),
+    on_progress: &dyn Fn(Progress),
 ) -> Result<RawResponse, ClientError> {
     let url = format!("{server}{}", request.path);
     let result = match &request.body {
@@ -151,7 +160,8 @@ pub fn send_tracked(
         Some(body) => {
             let post =
                 request.prepare(agent.post(url), token, timeout).header(CONTENT_LENGTH, body.len());
-            post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_progress }))
+            let on_read = &|| on_progress(Progress::Sent);
+            post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_read }))
         }
     };
     let response = check_status(server, result)?;
@@ -163,12 +173,12 @@ pub fn send_tracked(
 
 struct TrackedReader<'a, R> {
     inner: R,
-    on_progress: &'a dyn Fn(),
+    on_read: &'a dyn Fn(),
 }
 
 impl<R: Read> Read for TrackedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.inner.read(buffer).inspect(|_| (self.on_progress)())
+        self.inner.read(buffer).inspect(|_| (self.on_read)())
     }
 }
 
@@ -206,7 +216,7 @@ fn check_status(
     }
     // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
     let retry_after = header(&response, "retry-after").map(Duration::from_secs);
-    let body = read_body(server, response, &|| {})?;
+    let body = read_body(server, response, &|_| {})?;
     Err(ClientError::rejected(server, status.as_u16(), retry_after, &body))
 }
 
@@ -214,11 +224,13 @@ fn check_status(
 fn read_body(
     server: &str,
     response: Response<Body>,
-    on_progress: &dyn Fn(),
+    on_progress: &dyn Fn(Progress),
 ) -> ClientResult<Vec<u8>> {
     let inner = response.into_body().into_with_config().limit(RESPONSE_BYTES_MAX).reader();
     let mut body = Vec::new();
-    let read = TrackedReader { inner, on_progress }.read_to_end(&mut body);
+    let on_read = &|| on_progress(Progress::Received);
+    on_read();
+    let read = TrackedReader { inner, on_read }.read_to_end(&mut body);
     read.map_err(|error| classify(server, &error.into()))?;
     Ok(body)
 }

@@ -90,7 +90,7 @@ pub trait SampleSink: Sync {
 /// Returns a client for [`run`]. It waits for a busy node, and soon leaves a silent one.
 pub fn client(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Client {
     Client::new(servers, RetryPolicy { total_timeout: ATTEMPT_TIMEOUT, ..policy }, stop)
-        .waiting_for_work(ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
+        .waiting_for_work(ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
 }
 
 /// Runs the clients of `plan`, and gives `sink` a sample of each request. Returns when they are

@@ -21,7 +21,7 @@ use crate::watermarks::{expect, expect_output, run};
 const TOKEN: &str = "admin-token-0123456789";
 
 /// Starts all nodes with a certificate of `ca`, and returns its directory.
-fn start(cluster: &mut Cluster, ca: &TestCa) -> PathBuf {
+pub fn start(cluster: &mut Cluster, ca: &TestCa) -> PathBuf {
     let dir = cluster.dir().join("tls");
     ca.write_node(&dir, &["127.0.0.1"]);
     for index in 0..cluster.nodes.len() {

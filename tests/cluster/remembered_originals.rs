@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex};
 
 use image::imageops::{FilterType, resize};
 use image::{ImageFormat, RgbImage};
+use stegcluster_fixtures::certs::TestCa;
 use stegcluster_stego::default_cover;
 
 use crate::support::{Cluster, command};
-use crate::watermarks::crop;
+use crate::watermarks::{crop, run};
 
 const OTHER_PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const ASKS_FOR_ORIGINAL: &str = "pass --original";
@@ -24,9 +25,13 @@ struct Sender {
 
 impl Sender {
     fn new(cluster: &Cluster) -> Self {
+        Self::with_flag(cluster, "")
+    }
+
+    fn with_flag(cluster: &Cluster, flag: &str) -> Self {
         let sender = Self { home: tempfile::tempdir().unwrap() };
         fs::write(sender.path("photo.png"), default_cover()).unwrap();
-        sender.run(port_of(cluster), "mark photo.png --for anna", 0);
+        sender.run(port_of(cluster), &format!("mark photo.png --for anna {flag}"), 0);
         let copy = fs::read(sender.path("photo.anna.png")).unwrap();
         fs::write(sender.path("leak.png"), crop(&copy)).unwrap();
         sender
@@ -44,7 +49,7 @@ impl Sender {
     #[track_caller]
     fn run(&self, port: u16, line: &str, code: i32) -> String {
         let line = format!("{line} --servers=127.0.0.1:{port}");
-        let mut command = command(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let mut command = command(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
         let output = command.env("HOME", self.path("")).current_dir(&self.home).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {text}");
@@ -181,4 +186,16 @@ fn original_goes_neither_to_a_named_address_nor_to_another_ledger() {
     sender.run(port_of(&other_cluster), "mark other.jpg --for bob", 0);
     let text = sender.run(port_of(&other_cluster), "trace leak.png", 3);
     assert!(text.contains(ASKS_FOR_ORIGINAL) && !text.contains("stegcluster:"), "{text}");
+}
+
+#[test]
+fn original_does_not_go_to_an_https_server_that_has_the_id_of_the_own_cluster() {
+    let mut cluster = Cluster::configured(1, &[]);
+    let ca = crate::https::start(&mut cluster, &TestCa::default()).join("ca.pem");
+    let ca = format!("--ca={}", ca.display());
+    cluster.wait("a healthy node", |it| (run(it, &["status", &ca]).0 == Some(0)).then_some(()));
+    let (proxy_port, _) = recording_proxy(port_of(&cluster));
+    let sender = Sender::with_flag(&cluster, &ca);
+    sender.assert_traced(port_of(&cluster), &format!("leak.png {ca}"), Some("photo.png"));
+    sender.assert_traced(proxy_port, &format!("leak.png {ca}"), None);
 }

@@ -31,7 +31,7 @@ const PRIVATE_DIR_MODE: u32 = 0o700;
 pub struct ListedOriginal {
     /// The absolute path, without symbolic links.
     pub path: PathBuf,
-    /// The cluster that has marked it. A proxy may hide that.
+    /// The cluster that has marked it. A proxy may hide that. Only version 0.6.0 uses this.
     pub cluster: Option<ClusterUuid>,
     pub sha256: Digest,
     /// The SHA-256 again, if the record is too old to have a pixel digest.

@@ -18,7 +18,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_ops::advice;
-use stegcluster_ops::client::{Client, Server, Servers};
+use stegcluster_ops::client::{Client, Servers};
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, Summary, summary};
@@ -39,8 +39,8 @@ use crate::output::destination::Destination;
 /// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
 ///
 /// With the original, it traces much smaller, photographed or attacked leaks. It finds the
-/// originals that you have marked on this machine, and sends them only to your own node, or over
-/// TLS. For any other, pass --original.
+/// originals that you have marked on this machine, and sends them only to your own node. For
+/// any other original, or for any other node, pass --original.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -186,11 +186,11 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
 }
 
 impl OriginalSource {
-    /// Returns the originals that `mark` has listed, and that one of `servers` may get. The user
-    /// has not asked to send them, so no network may see them, and a foreign cluster gets only its
-    /// own.
+    /// Returns the originals that `mark` has listed, if the own node is one of `servers`. The user
+    /// has not asked to send them, so no other server gets them. Any server can claim to belong to
+    /// the user's cluster.
     fn of_this_machine(cluster: &Cluster, servers: &Servers, consistency: Consistency) -> Self {
-        let mut listed = match OriginalList::of_this_user().map(|list| list.read()) {
+        let listed = match OriginalList::of_this_user().map(|list| list.read()) {
             Some(Ok(listed)) => listed,
             Some(Err(error)) => {
                 output::eprint(&format!("warning: tracing without originals: {error:#}"));
@@ -198,17 +198,9 @@ impl OriginalSource {
             }
             None => return Self::None,
         };
-        // The own node may have restored the backup of any cluster in the list.
-        if !servers.iter().any(|server| cluster.own_node_at(server).is_some()) {
-            let uuid = cluster.uuid();
-            listed.retain(|original| uuid.is_some() && original.cluster == uuid);
-        }
-        let private = |server: &Server| {
-            if server.has_tls() { Some(server.clone()) } else { cluster.own_node_at(server) }
-        };
-        match servers.with_list(servers.iter().filter_map(private)) {
-            Some(private) => {
-                let client = watermark_client(private);
+        match servers.with_list(servers.iter().filter_map(|server| cluster.own_node_at(server))) {
+            Some(own_nodes) => {
+                let client = watermark_client(own_nodes);
                 Self::Remembered(Box::new(Remembered::new(listed, client, consistency)))
             }
             None => Self::None,

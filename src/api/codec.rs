@@ -45,6 +45,23 @@ pub struct EmbedResponse {
     pub durability: Durability,
     /// True if the ledger already had a record with this id.
     pub replayed: bool,
+    /// Present if the request has asked for it, unless the image has another size than the cover,
+    /// or the node has too little memory to compare them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub changes: Option<Changes>,
+}
+
+/// Where a stego image differs from its cover.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Changes {
+    /// A grey PNG in standard base64. Each pixel is the largest change of its colour samples.
+    #[schema(content_encoding = "base64")]
+    pub map_b64: String,
+    /// The number of colour samples that differ.
+    pub samples: u64,
+    /// The PSNR of the colour samples. Null if none differs.
+    pub psnr_db: Option<f64>,
 }
 
 /// Response to `POST /api/v1/extract`.

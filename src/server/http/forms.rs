@@ -65,6 +65,10 @@ pub struct EmbedForm {
     /// but not cropping. Steganalysis can detect it. Needs a passphrase, and gives a JPEG.
     #[schema(default = false)]
     robust: Option<bool>,
+    /// True to get `changes` in a JSON response. The client then need not upload both images to
+    /// compare them.
+    #[schema(default = false)]
+    changes: Option<bool>,
 }
 
 #[derive(ToSchema)]

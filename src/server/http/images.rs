@@ -184,6 +184,7 @@ pub async fn embed(
         metadata: fields.parsed::<Metadata>("metadata")?.into(),
         needs_record: min_durability == Durability::Quorum,
         robust,
+        wants_changes: fields.flag("changes")?.unwrap_or(false) && as_json,
         by,
         test_run,
         as_json,
@@ -200,6 +201,7 @@ pub async fn embed(
         durability: durability(embedded.receipt.as_ref()),
         replayed: embedded.receipt.as_ref().is_some_and(|receipt| receipt.replayed),
         record: embedded.receipt.map(|receipt| receipt.record.into()),
+        changes: embedded.changes,
     };
     let file = embedded.outcome.stego.file;
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
@@ -217,7 +219,7 @@ fn summary(embedded: &EmbedResult) -> EmbedSummary {
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
     let EmbedSummary { method, secret_size_bytes: secret_bytes, warnings, .. } = summary(&embedded);
-    let EmbedResult { id, receipt, outcome, memory } = embedded;
+    let EmbedResult { id, receipt, outcome, memory, .. } = embedded;
     let StegoImage { file, cover_info, .. } = outcome.stego;
     let media_type = Format::for_method(method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use stegcluster_api::codec::Consistency;
+use stegcluster_api::codec::{Changes, Consistency};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::Record;
@@ -47,6 +48,8 @@ pub struct EmbedRequest {
     pub metadata: MetadataPolicy,
     /// Makes a small secret survive scaling and recompression.
     pub robust: bool,
+    /// True to also compare the stego image with its cover.
+    pub wants_changes: bool,
     /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
@@ -63,6 +66,7 @@ pub struct EmbedResult {
     /// `None` in solo mode.
     pub receipt: Option<Receipt>,
     pub outcome: EmbedOutcome,
+    pub changes: Option<Changes>,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
@@ -70,6 +74,7 @@ pub struct EmbedResult {
 /// The result of the work on the codec thread.
 struct EmbedOutput {
     outcome: EmbedOutcome,
+    changes: Option<Changes>,
     memory: Reservation,
 }
 
@@ -137,8 +142,8 @@ impl Service {
         if let Some(risk) = self.cover_risk(&input, &id).await {
             output.outcome.stego.add_cover_risk(risk);
         }
-        let EmbedOutput { outcome, memory } = output;
-        Ok(EmbedResult { id, receipt, outcome, memory })
+        let EmbedOutput { outcome, changes, memory } = output;
+        Ok(EmbedResult { id, receipt, outcome, changes, memory })
     }
 
     /// Returns what this node knows against the cover of the embed `id`: it is public, a stego
@@ -160,7 +165,7 @@ impl Service {
         let ledger = self.ledger_view(Consistency::Stale).await.ok()?;
         let filter = RecordFilter { image: Some(choice.sha256), ..RecordFilter::default() };
         // One of the two may be the record of this embed.
-        let uses = self.deps().rt.blocking(move || ledger.list(&filter, None, 2)).await.ok()?;
+        let uses = self.blocking(move || ledger.list(&filter, None, 2)).await.ok()?;
         if uses.iter().any(|other| other.mark.is_none() && other.stego_sha256 == choice.sha256) {
             return Some(Risk::OverwrittenSecret);
         }
@@ -250,16 +255,16 @@ impl Service {
 
     /// Embeds the secret on a codec thread.
     async fn run_embed(&self, input: &Arc<EmbedInput>, seed: Seed) -> Result<EmbedOutput> {
-        let EmbedRequest { robust, as_json, .. } = input.request;
+        let EmbedRequest { robust, as_json, wants_changes, .. } = input.request;
         let options = JobOptions { robust };
         let params = input.params(None, &seed);
         let mut probed = None;
         let info = match self.inner.codec.cached_cover(&params, options) {
-            Some(info) => info,
-            None => *probed.insert(self.probe(input.choice.cover.clone()).await?).info(),
+            Some(info) if !wants_changes => info,
+            _ => *probed.insert(self.probe(input.choice.cover.clone()).await?).info(),
         };
         let planned = Codec::plan(&params, options, &info)?;
-        let cost = if robust {
+        let mut cost = if robust {
             cost::robust(&info)
         } else {
             cost::embed(
@@ -269,18 +274,39 @@ impl Service {
                 params.passphrase.is_some(),
             )
         };
+        if wants_changes {
+            // The comparison is part of the job. A job of its own would wait for memory while it
+            // holds that of the image, and many such jobs would block each other.
+            let comparison = cost::compare(&info, &info) + info.raster_bytes;
+            cost = cost.max(comparison.min(self.deps().scheduler.jobs.bytes()));
+        }
         let codec = Arc::clone(&self.inner.codec);
         let input = Arc::clone(input);
         let job = move |mut memory: Reservation| {
             let outcome = codec.run(planned, &input.params(probed.as_ref(), &seed))?;
-            drop(probed);
-            memory.shrink(cost::response(outcome.stego.file.len() as u64, as_json));
-            Ok(EmbedOutput { outcome, memory })
+            let changes = match probed {
+                Some(cover) if wants_changes => compare(&cover, &outcome.stego.file, cost),
+                _ => None,
+            };
+            let map_bytes = changes.as_ref().map_or(0, |changes| changes.map_b64.len());
+            memory.shrink(cost::response((outcome.stego.file.len() + map_bytes) as u64, as_json));
+            Ok(EmbedOutput { outcome, changes, memory })
         };
         let output = self.run_job(cost, job).await;
         self.update_cache_metrics();
         output?
     }
+}
+
+/// Returns where `stego` differs from `cover`, unless they cannot be compared in `memory_bytes`.
+fn compare(cover: &ProbedFile, stego: &Bytes, memory_bytes: u64) -> Option<Changes> {
+    let image = ProbedFile::new(stego.clone()).ok()?;
+    if cost::compare(cover.info(), image.info()) + stego.len() as u64 > memory_bytes {
+        return None;
+    }
+    let changes = stegcluster_stego::changes(cover.open().ok()?, image.open().ok()?).ok()??;
+    let map_b64 = BASE64_STANDARD.encode(&changes.map);
+    Some(Changes { map_b64, samples: changes.samples, psnr_db: changes.psnr_db })
 }
 
 /// Returns true if `record` is that of an embed in the cover of `input`.

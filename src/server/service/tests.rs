@@ -34,6 +34,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         needs_record: false,
         metadata: MetadataPolicy::Drop,
         robust: false,
+        wants_changes: false,
         as_json: false,
         by: None,
         test_run: None,

@@ -42,6 +42,7 @@ fn request(method: Method) -> EmbedRequest {
         needs_record: false,
         metadata: MetadataPolicy::Auto,
         robust: false,
+        wants_changes: false,
         as_json: false,
         by: None,
         test_run: None,

@@ -17,6 +17,8 @@ const CONSONANTS = "bdfghjkmnprstvwz";
 const VOWELS = "aiou";
 const SYLLABLES_PER_WORD = 3;
 const WORDS = 4;
+/** The largest robust secret, from `stego/limits.rs`. */
+const ROBUST_BYTES_MAX = 4096;
 
 const form = byId("embed-form");
 const outcome = new Outcome(byId("embed-outcome"), { form });
@@ -25,8 +27,10 @@ const typed = byId("embed-text");
 const secret = new DropZone(byId("embed-secret"));
 const cover = new DropZone(byId("embed-cover"));
 
-/** Promises of the present cover's capacity, by the query that asks for it. */
-const capacities = new Map();
+/** A promise of the capacity of the user's cover. It is null until that cover is uploaded. */
+let coverCapacity = null;
+/** Promises of the default cover's capacity, by the query that asks for it. */
+const defaultCapacities = new Map();
 // The idempotency key, so that a retry after a lost response cannot create a second record. It is
 // renewed when the form changes, and after a success.
 let embedId = newId();
@@ -42,25 +46,32 @@ const methodFields = () => Object.fromEntries(new URLSearchParams(form.elements.
 
 // ---- Capacity ----
 
-function requestCapacity(query) {
-  if (!cover.file) return requestJson(`/api/v1/capacity?${query}`);
-  const body = new FormData();
-  body.set("cover", cover.file);
-  for (const [name, value] of new URLSearchParams(query)) body.set(name, value);
-  return requestJson("/api/v1/capacity", { method: "POST", body });
+function defaultCapacity() {
+  const query = methodFields().robust ? "robust=true" : "encrypted=true";
+  if (!defaultCapacities.has(query)) {
+    defaultCapacities.set(query, requestJson(`/api/v1/capacity?${query}`));
+    defaultCapacities.get(query).catch((error) => error.isTransient && defaultCapacities.delete(query));
+  }
+  return defaultCapacities.get(query);
 }
 
 /**
- * Returns the capacity of the present cover. Uploads the cover only once for each query, unless
- * that fails.
+ * Returns the capacity of the present cover with each method. Uploads a cover only once, unless that
+ * fails. The sizes leave room for a passphrase, which the user may add later.
  */
 function capacityOfCover() {
-  const query = methodFields().robust ? "robust=true" : `encrypted=${isEncrypted()}`;
-  if (!capacities.has(query)) {
-    capacities.set(query, requestCapacity(query));
-    capacities.get(query).catch((error) => error.isTransient && capacities.delete(query));
-  }
-  return capacities.get(query);
+  if (!cover.file) return defaultCapacity();
+  if (coverCapacity) return coverCapacity;
+  const body = new FormData();
+  body.set("cover", cover.file);
+  body.set("encrypted", "true");
+  if (methodFields().robust) body.set("robust", "true");
+  const capacity = requestJson("/api/v1/capacity", { method: "POST", body });
+  capacity.catch((error) => {
+    if (error.isTransient && coverCapacity === capacity) coverCapacity = null;
+  });
+  coverCapacity = capacity;
+  return capacity;
 }
 
 /** Returns a sentence on how much is hard to detect. */
@@ -72,16 +83,19 @@ function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
 }
 
 function describeCapacity(capacity) {
-  const { method = capacity.method, bits = 1 } = methodFields();
-  const chosen = capacity.robust ?? capacity.methods.find((one) => one.method === method && one.bits === Number(bits));
+  // Only a secret with a passphrase gains from the method `adaptive`.
+  const automatic = capacity.method === "adaptive" && !isEncrypted() ? "lsb" : capacity.method;
+  const { method = automatic, bits = 1, robust } = methodFields();
+  if (robust && !capacity.robust) return h("p", {}, `At most ${bytes(ROBUST_BYTES_MAX)} survive a messenger, and less in a small photo. Embed tests whether yours does.`);
+  const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === Number(bits));
   if (!chosen) return note("warn", `The method ${method} cannot use this cover.`);
   const size = secretFile()?.size ?? 0;
   const holds = bytes(chosen.capacity_bytes);
   if (!size) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
-  if (!cover.file && !capacity.robust) return h("p", {}, `The secret has ${bytes(size)}, so the node uses more bits per sample, or a larger default cover.`);
+  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node uses more bits per sample, or a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
-  const fallsBack = method === "jpeg" && !form.elements.method.value && !isEncrypted() && size <= asPng?.capacity_bytes;
+  const fallsBack = !robust && method === "jpeg" && !form.elements.method.value && !isEncrypted() && size <= asPng?.capacity_bytes;
   if (fallsBack) return note("warn", `${bytes(size)} exceed the ${holds} of a JPEG, so the result will probably be a PNG.`);
   return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
 }
@@ -114,7 +128,7 @@ function generatePassphrase() {
 async function embed({ signal, progress, show }) {
   progress("Embedding the file…");
   const body = new FormData();
-  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, ...methodFields() };
+  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", ...methodFields() };
   for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
   const send = () => requestJson("/api/v1/embed", { method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
   const response = await send().catch((error) => {
@@ -138,7 +152,7 @@ async function embed({ signal, progress, show }) {
     comparison,
     details(response),
   );
-  const figures = await compare(cover.file, stego, response.cover_info, signal).catch((error) => [h("p", { class: "quiet note" }, ...prose(`No comparison: ${error.message}.`))]);
+  const figures = await compare(cover.file, stego, response, signal).catch((error) => [h("p", { class: "quiet note" }, ...prose(`No comparison: ${error.message}.`))]);
   comparison.append(...figures);
 }
 
@@ -166,17 +180,14 @@ function resultName(coverName, format) {
  * Returns figures of the changes, and of `original` if the user has chosen one. The node compares
  * the images, because browsers decode JPEG files slightly differently.
  */
-async function compare(original, stego, { width, height, channels }, signal) {
-  const body = new FormData();
-  body.set("file", stego);
-  if (original) body.set("cover", original);
-  const response = await request("/api/compare", { method: "POST", body, signal });
+async function compare(original, stego, { changes: found, cover_info }, signal) {
+  if (!found) throw new Error("the image has another size than its cover, or is too large for this node");
+  const { width, height, channels } = cover_info;
   const canvas = h("canvas", { id: "shown-difference", role: "img", "aria-label": "Pixels that were changed, made bright" });
-  await drawChanges(canvas, await response.blob(), stego);
+  await drawChanges(canvas, fromBase64(found.map_b64, "image/png"), stego);
   signal.throwIfAborted();
-  const changed = Number(response.headers.get("x-changed-samples"));
-  const psnr = Number(response.headers.get("x-psnr-db"));
-  const changes = figure(canvas, `${number(changed)} of ${number(width * height * channels)} samples changed, shown bright. PSNR: ${psnr.toFixed(1)} dB`);
+  const psnr = found.psnr_db === null ? "" : ` PSNR: ${found.psnr_db.toFixed(1)} dB`;
+  const changes = figure(canvas, `${number(found.samples)} of ${number(width * height * channels)} samples changed, shown bright.${psnr}`);
   if (!original) return [changes];
   const before = figure(h("img", { id: "shown-before", alt: "" }), "The original");
   showImage(before.querySelector("img"), original, (isShown) => isShown || setText(before.firstChild, "This browser cannot show it."));
@@ -198,7 +209,9 @@ export function startEmbed() {
   secret.input.addEventListener("input", () => {
     if (secret.file) typed.value = "";
   });
-  cover.input.addEventListener("input", () => capacities.clear());
+  cover.input.addEventListener("input", () => {
+    coverCapacity = null;
+  });
   form.addEventListener("input", () => {
     embedId = newId();
     showCapacity();

@@ -25,13 +25,23 @@ use super::error::HttpError;
 use super::{ClientService, HttpResult, reply};
 use crate::service::{Clearance, Service};
 
-/// Minimum interval between non-urgent `status` or `traffic` events, so that browsers do not redraw
-/// on every commit.
-const THROTTLE_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum interval between `status` events. A status that expires causes no update.
-const STATUS_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// How often to send an empty comment. Proxies would otherwise close an idle connection.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+// A dashboard has a stream to each node, and a status has about 1 kB for each node. These intervals
+// keep a dashboard of five nodes below 0.25 Mbit/s, so that a class of 30 fits on one hotspot.
+
+/// The regular interval between `status` events grows by this much with each node.
+const STATUS_INTERVAL_PER_NODE: Duration = Duration::from_millis(400);
+/// The dashboard of version 0.6.0 takes a status for outdated after 2.5 s.
+const STATUS_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// The shortest time before a status that reports a write.
+const WRITE_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// If the last status has reported several writes, the next one waits this long for each of them.
+/// So a single write is shown at once, and a load costs no more than an idle cluster.
+const PAUSE_PER_WRITE: Duration = Duration::from_millis(400);
+/// The interval between `traffic` events, apart from those of an election.
+const TRAFFIC_INTERVAL: Duration = Duration::from_millis(400);
+/// A stream without events for this long gets an empty comment. So a client can tell an idle node
+/// from a silent one.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -64,10 +74,11 @@ fn frame(name: &str, data: &impl Serialize, id: Option<String>) -> Frame {
 /// Subscribes to server-sent events.
 ///
 /// The `status` event contains a ClusterStatus as JSON. It is sent at the start, immediately after
-/// a change of the leader or of a node's health, and otherwise at most every 100 ms. The event
-/// `change` contains an Event as JSON, and has an `id`. The `traffic` event contains a
-/// TrafficReport as JSON. It is sent every 100 ms if this node sent messages to others, and
-/// immediately for election messages.
+/// a change of the leader or of a node's health, soon after a single write, and otherwise at least
+/// every two seconds. The event `change` contains an Event as JSON, and has an `id`. The `traffic`
+/// event contains a TrafficReport as JSON. It is sent every 400 ms if this node sent messages to
+/// others, and immediately for election messages. After half a second without an event, the node
+/// sends an empty comment.
 ///
 /// If the node serves records, mark and trace only to its own machine, a client on another machine
 /// first gets the event `visitor`. Its field `own_node` names the member that has the client's IP
@@ -104,23 +115,29 @@ pub async fn events(
     let reader = service.clone();
     let states = statuses(service.clone()).inspect(move |_| reader.record_status_read());
     let updates = stream::select(states, stream::iter(traffic).flatten());
-    let comments = stream::repeat(()).then(|()| async {
-        tokio::time::sleep(KEEPALIVE_INTERVAL).await;
-        Ok(Bytes::from_static(b":\n\n"))
-    });
     // Give `change` events priority.
-    let all = stream::select_with_strategy(
-        changes(&service, history, last),
-        stream::select(updates, comments),
-        |(): &mut ()| stream::PollNext::Left,
-    );
-    let all = stream::iter(visitor(&service, &connection)).chain(all);
+    let all =
+        stream::select_with_strategy(changes(&service, history, last), updates, |(): &mut ()| {
+            stream::PollNext::Left
+        });
+    let all = with_keepalives(stream::iter(visitor(&service, &connection)).chain(all));
     let stopped = service.deps().rt.token().clone().cancelled_owned();
     let mut response = reply::stream("text/event-stream", all.take_until(stopped), permit);
     reply::header(&mut response, "cache-control", "no-store");
     // Disable nginx's response buffering, which would delay events.
     reply::header(&mut response, "x-accel-buffering", "no");
     Ok(response)
+}
+
+/// Fills each pause of `frames` with comments.
+fn with_keepalives(frames: impl Stream<Item = Frame>) -> impl Stream<Item = Frame> {
+    stream::unfold(Box::pin(frames), |mut frames| async move {
+        let frame = match tokio::time::timeout(KEEPALIVE_INTERVAL, frames.next()).await {
+            Ok(frame) => frame?,
+            Err(_) => Ok(Bytes::from_static(b":\n\n")),
+        };
+        Some((frame, frames))
+    })
 }
 
 /// Returns the `visitor` event, unless the client may use the private routes or could with a token.
@@ -170,37 +187,78 @@ fn changes(
     })
 }
 
-/// Streams the current status and its updates. Leader and health changes are sent immediately;
-/// other updates at most once per [`THROTTLE_INTERVAL`].
+/// The last `status` event of a stream.
+struct SentStatus {
+    status: Arc<ClusterStatus>,
+    at: clock::Instant,
+    /// The number of log entries that were new in it.
+    new_entries: u64,
+}
+
+impl SentStatus {
+    fn new(status: Arc<ClusterStatus>, previous: Option<&Self>) -> Self {
+        let last_index = |status: &ClusterStatus| {
+            status.nodes.iter().map(|node| node.last_log.index).max().unwrap_or(0)
+        };
+        let new_entries =
+            previous.map_or(0, |it| last_index(&status).saturating_sub(last_index(&it.status)));
+        Self { status, at: clock::now(), new_entries }
+    }
+
+    /// Returns when the next event is due, if the status is `current` by now.
+    fn next_due(&self, current: &ClusterStatus) -> clock::Instant {
+        let node_count = current.nodes.len().max(1) as u32;
+        let regular = (STATUS_INTERVAL_PER_NODE * node_count).min(STATUS_INTERVAL_MAX);
+        if is_urgent(&self.status, current) {
+            self.at
+        } else if has_new_write(&self.status, current) {
+            let entries = u32::try_from(self.new_entries).unwrap_or(u32::MAX);
+            self.at + PAUSE_PER_WRITE.saturating_mul(entries).clamp(WRITE_PAUSE_MIN, regular)
+        } else {
+            self.at + regular
+        }
+    }
+}
+
+/// Streams the current status, and each later one when it is [due](SentStatus::next_due).
 ///
 /// A slow client skips intermediate updates, because the watch channel holds only the latest.
 fn statuses(service: Service) -> impl Stream<Item = Frame> {
-    let statuses = service.deps().status.clone();
-    let last: Option<(Arc<ClusterStatus>, clock::Instant)> = None;
-    stream::unfold((service, statuses, last), |(service, mut statuses, last)| async move {
-        if let Some((last, at)) = &last {
-            let due = *at + THROTTLE_INTERVAL;
-            let changed = tokio::time::timeout(STATUS_INTERVAL_MAX, statuses.changed()).await;
-            changed.unwrap_or(Ok(())).ok()?;
-            while !is_urgent(last, &statuses.borrow_and_update()) && clock::now() < due {
-                tokio::select! {
-                    () = tokio::time::sleep_until(due) => {}
-                    changed = statuses.changed() => changed.ok()?,
-                }
+    let updates = service.deps().status.clone();
+    let last: Option<SentStatus> = None;
+    stream::unfold((service, updates, last), |(service, mut updates, last)| async move {
+        let status = loop {
+            updates.mark_unchanged();
+            let current = service.status();
+            let Some(last) = &last else { break current };
+            let due = last.next_due(&current);
+            if clock::now() >= due {
+                break current;
             }
-        }
-        statuses.mark_unchanged();
-        let status = service.status();
+            // A status that expires causes no update, so look at it from time to time.
+            let next_look = due.min(clock::now() + KEEPALIVE_INTERVAL);
+            if let Ok(updated) = tokio::time::timeout_at(next_look, updates.changed()).await {
+                updated.ok()?;
+            }
+        };
         let frame = frame("status", &*status, None);
-        Some((frame, (service, statuses, Some((status, clock::now())))))
+        let sent = SentStatus::new(status, last.as_ref());
+        Some((frame, (service, updates, Some(sent))))
     })
 }
 
-/// Returns true if the change should bypass throttling.
+/// Returns true if a node has appended, committed or applied an entry.
+fn has_new_write(before: &ClusterStatus, now: &ClusterStatus) -> bool {
+    let position = |node: &NodeStatus| (node.last_log, node.commit, node.applied, node.records);
+    before.nodes.iter().map(position).ne(now.nodes.iter().map(position))
+}
+
+/// Returns true if the leader, or the health or the faults of a node have changed.
 fn is_urgent(before: &ClusterStatus, now: &ClusterStatus) -> bool {
     fn node(node: &NodeStatus) -> impl PartialEq + '_ {
         let state = (&node.role, &node.mode, node.healthy, node.voter, node.raft_id);
-        (&node.id, state, &node.leader, &node.condition, &node.detector, node.transferring)
+        let faults = (&node.faults, &node.cut_links, node.responds);
+        (&node.id, state, faults, &node.leader, &node.condition, &node.detector, node.transferring)
     }
     let summary =
         |status: &ClusterStatus| (status.term, status.quorum, status.can_lose, status.healthy);
@@ -211,10 +269,10 @@ fn is_urgent(before: &ClusterStatus, now: &ClusterStatus) -> bool {
         || before.nodes.iter().map(node).ne(now.nodes.iter().map(node))
 }
 
-/// Reports the messages that this node sent, at most once per [`THROTTLE_INTERVAL`]. Election
+/// Reports the messages that this node sent, at most once per [`TRAFFIC_INTERVAL`]. Election
 /// messages are reported immediately.
 fn traffic_events(service: Service, watch: TrafficWatch) -> impl Stream<Item = Frame> {
-    let mut ticks = tokio::time::interval(THROTTLE_INTERVAL);
+    let mut ticks = tokio::time::interval(TRAFFIC_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     stream::unfold((service, watch, ticks), |(service, mut watch, mut ticks)| async move {
         let sent = loop {
@@ -239,42 +297,72 @@ mod tests {
     use stegcluster_api::cluster::Role;
 
     use super::*;
+    use crate::service::testing::TestService;
 
-    fn published(term: u64, commit: u64) -> Arc<ClusterStatus> {
+    /// Returns the status of five nodes whose logs end at `index`.
+    fn published(term: u64, index: u64) -> Arc<ClusterStatus> {
         let mut node = NodeStatus::unknown("n1".parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
-        node.commit = commit;
-        Arc::new(ClusterStatus { term, nodes: vec![node], ..ClusterStatus::default() })
+        node.commit = index;
+        node.last_log.index = index;
+        Arc::new(ClusterStatus { term, nodes: vec![node; 5], ..ClusterStatus::default() })
     }
 
     async fn text(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> String {
         String::from_utf8(frames.next().await.unwrap().unwrap().into()).unwrap()
     }
 
+    /// Returns how many statuses a stream sends in 20 s. The node publishes one every 10 ms, and
+    /// has `writes_per_s`.
+    async fn statuses_in_20_s(writes_per_s: u64) -> usize {
+        let node = TestService::new();
+        let mut frames = Box::pin(statuses(node.service.clone()));
+        let mut count = 0;
+        for tick in 0..2000 {
+            node.service.deps().status_refreshes.touch();
+            node.status.send_replace(published(1, tick * writes_per_s / 100));
+            count += usize::from(futures_util::poll!(frames.next()).is_ready());
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+        count
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn new_leader_is_sent_immediately_and_counters_are_throttled() {
-        let node = crate::service::testing::TestService::new();
-        let publish = &node.status;
-        publish.send_replace(published(1, 0));
+    async fn load_causes_hardly_more_statuses_than_an_idle_cluster() {
+        assert_eq!(statuses_in_20_s(0).await, 10);
+        for writes_per_s in [5, 50, 5000] {
+            let count = statuses_in_20_s(writes_per_s).await;
+            assert!((10..=13).contains(&count), "{count} at {writes_per_s} writes a second");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn single_write_and_new_leader_are_sent_at_once() {
+        let node = TestService::new();
+        node.status.send_replace(published(1, 0));
         let mut frames = Box::pin(statuses(node.service.clone()));
         assert!(text(&mut frames).await.contains("\"commit\":0"));
-        let started = clock::now();
-        // Only the last commit index is sent, at the end of the interval.
-        for commit in 1..=50 {
-            publish.send_replace(published(1, commit));
-            let waits = futures_util::poll!(frames.next()).is_pending();
-            assert!(waits, "{commit}");
-            tokio::time::advance(Duration::from_millis(1)).await;
+        for index in 1..=3 {
+            tokio::time::advance(PAUSE_PER_WRITE).await;
+            node.service.deps().status_refreshes.touch();
+            node.status.send_replace(published(1, index));
+            let written = clock::now();
+            assert!(text(&mut frames).await.contains(&format!("\"commit\":{index}")));
+            assert_eq!(written.elapsed(), Duration::ZERO);
         }
-        assert!(text(&mut frames).await.contains("\"commit\":50"));
-        let waited = started.elapsed();
-        assert!(waited >= THROTTLE_INTERVAL && waited < THROTTLE_INTERVAL * 2, "{waited:?}");
-        // A new term is sent immediately, even right after another state.
-        publish.send_replace(published(1, 51));
+        node.status.send_replace(published(1, 50));
         assert!(futures_util::poll!(frames.next()).is_pending());
-        publish.send_replace(published(2, 51));
-        let sent = clock::now();
+        node.status.send_replace(published(2, 50));
+        let elected = clock::now();
         assert!(text(&mut frames).await.contains("\"term\":2"));
-        assert_eq!(sent.elapsed(), Duration::ZERO);
+        assert_eq!(elected.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_is_filled_with_comments() {
+        let mut frames = Box::pin(with_keepalives(stream::pending()));
+        let started = clock::now();
+        assert_eq!([text(&mut frames).await, text(&mut frames).await], [":\n\n"; 2]);
+        assert_eq!(started.elapsed(), 2 * KEEPALIVE_INTERVAL);
     }
 
     #[test]
@@ -291,6 +379,7 @@ mod tests {
         assert!(with(|now| now.leader_id = Some("n1".parse().unwrap())));
         assert!(with(|now| now.nodes[0].role = Role::Leader));
         assert!(with(|now| now.nodes[0].healthy = true));
+        assert!(with(|now| now.nodes[0].responds = true));
         assert!(with(|now| now.quorum = true));
         assert!(with(|now| now.nodes.clear()));
     }

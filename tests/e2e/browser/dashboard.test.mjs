@@ -94,7 +94,7 @@ describe("three nodes", () => {
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.setInputFiles("#embed-cover input", png);
-      await textIs(page, "#capacity-text", /of 96\.0 KiB/);
+      await textIs(page, "#capacity-text", /of 95\.8 KiB/);
       await page.fill("#embed-pass", "correct horse");
       await textIs(page, "#capacity-text", /of 47\.2 KiB/);
       await page.click("#embed-form button[type=submit]");
@@ -133,6 +133,66 @@ describe("three nodes", () => {
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", { name: "holiday.png", mimeType: "image/png", buffer: image });
       await textIs(page, ".traced .verdict", /^Created by this cluster/);
+    });
+  });
+
+  test("the Embed form uploads a cover only twice, whatever else changes", async () => {
+    await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
+      await page.evaluate(() => {
+        const send = fetch;
+        globalThis.uploaded = [];
+        globalThis.fetch = (url, init) => {
+          if (init?.body instanceof FormData) uploaded.push(...[...init.body.values()].filter((value) => value.size > 1000).map((file) => file.name));
+          return send(url, init);
+        };
+      });
+      await page.setInputFiles("#embed-cover input", jpeg);
+      await textIs(page, "#capacity-text", /The cover holds/);
+      await page.fill("#embed-text", "noon");
+      await page.click("#embed-generate");
+      await page.click("#embed-form summary");
+      await page.selectOption("#embed-method", "robust=true");
+      await textIs(page, "#capacity-text", /survive a messenger/);
+      await page.selectOption("#embed-method", "");
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#shown-difference");
+      assert.deepEqual(await page.evaluate(() => uploaded), ["photo.jpg", "photo.jpg"]);
+    });
+  });
+
+  test("a tab takes little of the network, but shows a single write and a silent node soon", async () => {
+    const MEASURED_S = 6;
+    await withPage(`${cluster.url("n1")}/#/cluster`, {}, async (page) => {
+      const leader = await healthyLeader(page);
+      const session = await page.context().newCDPSession(page);
+      await session.send("Network.enable");
+      await page.reload();
+      await healthyLeader(page);
+      let received = 0;
+      session.on("Network.dataReceived", ({ dataLength }) => (received += dataLength));
+      const commit = () => fetch(`${cluster.url("n1")}/api/commit`, { method: "POST", headers: { "X-Test-Run": "tab" } });
+      const mbitDuring = async (work) => {
+        const [before, started] = [received, Date.now()];
+        while (Date.now() - started < MEASURED_S * 1000) await work();
+        return ((received - before) * 8) / (Date.now() - started) / 1000;
+      };
+      const idle = await mbitDuring(() => page.waitForTimeout(100));
+      assert.ok(idle > 0 && idle < 0.13, `${idle} Mbit/s while idle`);
+
+      const lastIndex = Number(await page.textContent("#log-indexes > :last-child"));
+      await commit();
+      await textIs(page, "#log-indexes", new RegExp(`${lastIndex + 1}`));
+      const loaded = await mbitDuring(commit);
+      assert.ok(loaded < 0.22, `${loaded} Mbit/s under load`);
+
+      const follower = leader === "n3" ? "n2" : "n3";
+      cluster.nodes.get(follower).process.kill("SIGSTOP");
+      try {
+        await textIs(page, "#banner", new RegExp(`${follower} is down`));
+      } finally {
+        cluster.nodes.get(follower).process.kill("SIGCONT");
+      }
+      await healthyLeader(page);
     });
   });
 

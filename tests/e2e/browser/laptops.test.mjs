@@ -64,12 +64,13 @@ after(async () => {
 test("the guide's demonstration: embed on n1, kill it, continue, extract, and watch the replay", async () => {
   await withPage(`${url("n1")}/#/embed`, {}, async (page) => {
     await healthyLeader(page);
+    assert.match(await page.innerText("#embed-form"), /^The connection to 172\.20\.10\.2 is not encrypted/);
     await page.fill("#embed-text", "meet at noon");
     await page.click("#embed-form button[type=submit]");
     await page.waitForSelector("#shown-difference");
 
     stegcluster("kill-leader");
-    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. The next loss costs the quorum\.Continue on n2Continue on n3$/);
+    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. The next loss costs the quorum\.Continue on n2Continue on n3The connection to another machine is not encrypted\./);
     assert.equal((await page.innerText("body")).match(/does not respond/g).length, 1);
     assert.ok(await page.isDisabled("#embed-form button[type=submit]"));
     await assertAccessible(page, "a page whose node is gone");
@@ -82,6 +83,7 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
     }
     await page.getByRole("link", { name: "Continue on n2" }).click();
     await page.waitForURL(`${url("n2")}/#/extract`);
+    await page.locator("#extract-form").getByText("not encrypted").waitFor();
     await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
     await page.click("#extract-form button[type=submit]");
     await textIs(page, "#extracted-text", /^meet at noon$/);
@@ -104,7 +106,7 @@ test("a node that the page crashes comes back, even the page's own", async () =>
     await healthyLeader(page);
 
     await press(page, "Crash n2");
-    await textIs(page, "#banner", /n2, which served this page, does not respond.*Continue on n1Continue on n3$/);
+    await textIs(page, "#banner", /n2, which served this page, does not respond.*Continue on n1Continue on n3The connection/);
     await healthyLeader(page);
     await page.getByRole("button", { name: "Crash n2" }).waitFor();
     assert.equal(await page.locator("#banner a, .message.bad:visible").count(), 0);
@@ -125,5 +127,6 @@ test("a visitor gets no form that would fail, but a link to the own node", async
     await page.waitForURL("http://127.0.0.1:8081/#/mark");
     await page.fill("#mark-names", "anna");
     await textIs(page, "#mark-list", /^1 recipient/);
+    assert.doesNotMatch(await page.innerText("body"), /not encrypted/);
   });
 });

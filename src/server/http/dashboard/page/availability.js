@@ -44,7 +44,17 @@ function show() {
   setText(byId("cluster-name"), state.status.cluster_name);
 }
 
+/** Warns in each form if its content would cross a network without HTTPS. */
+function showEncryption() {
+  // A browser counts HTTPS and its own machine's loopback addresses as secure.
+  document.documentElement.classList.toggle("is-unencrypted", !isSecureContext);
+  for (const warning of document.querySelectorAll(".if-unencrypted")) {
+    setText(warning, `The connection to ${location.hostname} is not encrypted. If that is another machine, others on this network can read what you enter here.`);
+  }
+}
+
 export function startAvailability() {
+  showEncryption();
   on("status", show);
   on("streams", show);
   addEventListener("hashchange", show);

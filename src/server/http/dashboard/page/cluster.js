@@ -73,6 +73,7 @@ function update(element, children) {
 }
 
 function show() {
+  if (!state.status) return;
   // A node's own report has a newer log than the primary's report on it.
   const all = nodes().map((node) => {
     const { log_tail, commit } = ownReport(node.id) ?? node;
@@ -85,6 +86,5 @@ function show() {
 }
 
 export function startCluster() {
-  on("status", show);
-  on("leader", show);
+  for (const topic of ["status", "leader", "streams"]) on(topic, show);
 }

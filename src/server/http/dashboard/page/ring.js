@@ -19,8 +19,10 @@ const FLIGHTS_MAX = 240;
 // How long a dot moves. Real messages take less than a millisecond, which nobody could see.
 const FLIGHT_MS = 520;
 const BALLOT_FLIGHT_MS = 800;
+// The interval between the `traffic` events of a node.
+const REPORT_MS = 400;
 // If a link had no response for this long, its messages are shown as lost.
-const LOST_AFTER_MS = 400;
+const LOST_AFTER_MS = 1000;
 
 const KINDS = {
   heartbeat: { name: "Heartbeat", color: "--m-heartbeat", size: 2.4 },
@@ -108,7 +110,7 @@ function fly(flight) {
 }
 
 function launch(node, { to, count }, kind, at) {
-  // Show twice as many dots for four times as many messages. Spread them over the 0.1 s in which
+  // Show twice as many dots for four times as many messages. Spread them over the time in which
   // they were sent.
   const dots = Math.min(3, Math.ceil(Math.sqrt(count / 2)));
   // Responses may be counted in a later report, so a single report does not show which messages
@@ -116,7 +118,7 @@ function launch(node, { to, count }, kind, at) {
   const lost = at - (respondedAt.get(`${node} ${to}`) ?? at) > LOST_AFTER_MS;
   if (!respondedAt.has(`${node} ${to}`)) respondedAt.set(`${node} ${to}`, at);
   for (let i = 0; i < dots; i += 1) {
-    const start = at + ((i + 0.5) / dots) * 100;
+    const start = at + ((i + 0.5) / dots) * REPORT_MS;
     fly({ from: node, to, kind, start, duration_ms: FLIGHT_MS, lost, echo: kind === "append" || kind === "snapshot" });
   }
 }

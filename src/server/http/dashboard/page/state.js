@@ -4,8 +4,6 @@
 // A status from before a leader change may arrive up to this much later than the change itself.
 const STALE_STATUS_MS = 1500;
 
-// A node's own status is current for this long.
-const OWN_STATUS_MS = 2500;
 // A node that is told to freeze sends no status later than this.
 const LAST_WORDS_MS = 500;
 
@@ -55,12 +53,16 @@ const frozenAt = new Map();
 
 export function applyStatus(status, isPrimary) {
   state.own.set(status.node, { status, at: performance.now() });
-  if (!isPrimary) return;
+  if (!isPrimary) {
+    // The page also shows what each node says about itself.
+    if (state.status) emit("status");
+    return;
+  }
   state.status = status;
   state.statusTime_ms = Date.now();
   const isStale = status.term < state.leader.term && performance.now() - state.leader.received_at < STALE_STATUS_MS;
   if (!isStale) Object.assign(state.leader, { id: status.leader_id, term: status.term });
-  emit("status", status);
+  emit("status");
 }
 
 export function applyChange({ kind, action, node, leader, term, reporter }) {
@@ -79,9 +81,9 @@ export const workingLeader = () => (state.status?.quorum || state.leader.term > 
 
 /** Returns what the node `name` says about itself, or undefined if this page cannot reach it. */
 export function ownReport(name) {
-  const own = state.own.get(name);
-  const isFresh = own && performance.now() - own.at < OWN_STATUS_MS && state.streams.get(name)?.state === "open";
-  return isFresh ? own.status.nodes.find((node) => node.id === name) : undefined;
+  const stream = state.streams.get(name);
+  if (stream?.state !== "open" || stream.isQuiet) return undefined;
+  return state.own.get(name)?.status.nodes.find((node) => node.id === name);
 }
 
 /**

@@ -13,14 +13,15 @@
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
 import { emit, homeStatus, isAtNodePort, isOwnMachine, isProxied, nodeUrl, nodes, state, applyChange, applyStatus } from "./state.js";
 
-// A stream without data for this long is broken: nodes send their status five times a second, but a
-// frozen node keeps its connections open.
-const IDLE_TIMEOUT_MS = 2500;
+// A node sends something at least twice a second, but a frozen one keeps its connections open. So
+// the page counts the ticks without data. It counts no time, because a busy page reads its streams late.
 const TICK_MS = 250;
-// A primary without data for this many ticks gives way, so the page stays live while that node is
-// frozen. Ticks are counted instead of time, because a busy page reads all its streams late.
-const QUIET_TICKS = 4;
-const CONNECT_TIMEOUT_MS = 4000;
+// A quiet primary gives way, so the page stays live while that node is frozen.
+const QUIET_TICKS = 5;
+// The page says that the node does not respond.
+const SILENT_TICKS = 7;
+// The page connects again. Until then, a full network may still deliver the data.
+const RECONNECT_TICKS = 16;
 const BACKOFF_MS = [200, 400, 800, 1500, 2000];
 // A node that never responded to this browser may be behind a firewall, so try it less often.
 const RETRY_UNREACHED_MS = 10_000;
@@ -52,8 +53,9 @@ class Stream {
     this.base = base;
     this.node = null;
     this.state = "connecting";
-    this.receivedAt = performance.now();
     this.quietTicks = 0;
+    /** The last status of the present connection, or null. */
+    this.status = null;
     this.opened = false;
     this.insight = Insight.NONE;
     this.brokenAt = 0;
@@ -68,6 +70,10 @@ class Stream {
 
   get home() {
     return this.base === HOME;
+  }
+
+  get isQuiet() {
+    return this.quietTicks >= QUIET_TICKS;
   }
 
   stop() {
@@ -102,7 +108,8 @@ class Stream {
   /** Reads events until the stream ends. Returns the HTTP status. */
   async follow() {
     this.abort = new AbortController();
-    this.receivedAt = performance.now() + CONNECT_TIMEOUT_MS - IDLE_TIMEOUT_MS;
+    this.quietTicks = 0;
+    this.status = null;
     this.visitor = null;
     const token = tokenFor(this.base);
     const response = await fetch(`${this.base}/cluster/events?traffic=1`, {
@@ -116,9 +123,11 @@ class Stream {
     for (;;) {
       const { value, done } = await reader.read();
       if (done) return response.status;
-      this.receivedAt = performance.now();
+      const wasQuiet = this.isQuiet;
       this.quietTicks = 0;
       parser.feed(value);
+      // The next status may be seconds away.
+      if (wasQuiet && this.status) this.setOpen();
     }
   }
 
@@ -128,14 +137,9 @@ class Stream {
       if (this.home) this.setHome(status.node);
       else if (status.node === this.node) status.nodes = homeStatus().nodes.map((member) => reportOn(member, status));
       else throw new Error(`another node has the address of ${this.node}`);
-      const insight = insightOf(status);
-      const hasChanged = this.state !== "open" || this.insight !== insight;
-      Object.assign(this, { insight, state: "open", opened: true, attempt: 0 });
+      this.status = status;
       applyStatus(status, state.primary === this.node);
-      if (hasChanged) {
-        choosePrimary();
-        emit("streams");
-      }
+      this.setOpen();
       if (this.home) reconcile(status);
     } else if (event === "change") {
       const change = JSON.parse(data);
@@ -160,6 +164,27 @@ class Stream {
       if (other !== this && other.node === node) drop(other);
     }
     state.streams.set(node, this);
+  }
+
+  setOpen() {
+    const insight = insightOf(this.status);
+    const hasChanged = this.state !== "open" || this.insight !== insight;
+    Object.assign(this, { insight, state: "open", opened: true, attempt: 0 });
+    if (!hasChanged) return;
+    choosePrimary();
+    emit("streams");
+  }
+
+  /** Counts a tick without data. */
+  tick() {
+    this.quietTicks += 1;
+    if (this.quietTicks === QUIET_TICKS && this.state === "open") {
+      this.insight = Insight.NONE;
+      choosePrimary();
+      emit("streams");
+    }
+    if (this.quietTicks === SILENT_TICKS && this.status) this.setBroken();
+    if (this.quietTicks === RECONNECT_TICKS) this.abort.abort();
   }
 
   setBroken() {
@@ -274,7 +299,7 @@ export function baseUrl(node) {
  * does.
  */
 export function ownNode(preferred = state.primary) {
-  const live = openStreams().filter((stream) => isOwnMachine(stream.base) && stream.quietTicks < QUIET_TICKS);
+  const live = openStreams().filter((stream) => isOwnMachine(stream.base) && !stream.isQuiet);
   return (live.find((stream) => stream.node === preferred) ?? live[0])?.node ?? state.home;
 }
 
@@ -353,18 +378,7 @@ export function startStreams() {
   document.addEventListener("visibilitychange", suspendOrResume);
   setInterval(() => {
     suspendOrResume();
-    for (const stream of all) {
-      if (!stream.abort) continue;
-      stream.quietTicks += 1;
-      if (stream.state === "open" && stream.quietTicks === QUIET_TICKS) {
-        stream.insight = Insight.NONE;
-        choosePrimary();
-      }
-      if (performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;
-      // Mark the stream as broken first. After the abort, `follow` fails a moment later.
-      stream.setBroken();
-      stream.abort.abort();
-    }
+    for (const stream of all) if (stream.abort) stream.tick();
   }, TICK_MS);
   onTokenChange(() => {
     for (const stream of all) stream.wake?.();

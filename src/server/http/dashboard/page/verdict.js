@@ -12,6 +12,8 @@ let shown = "";
 
 const isSolo = (node) => node.mode === "solo" && roleOf(node) !== null;
 
+const isUnencrypted = (url) => url.startsWith("http:") && !/^(127\.|localhost$|\[::1\]$)/.test(new URL(url).hostname);
+
 function headline(all) {
   const soloLeader = all.find((node) => isSolo(node) && node.role === "Leader");
   if (workingLeader()) return `${workingLeader()} leads.`;
@@ -76,6 +78,7 @@ function show() {
   byId("banner").replaceChildren(
     h("p", {}, h("strong", {}, title), ` ${sentences.join(" ")}`),
     ...links.map(({ name, href }, index) => h("a", { class: index ? "button" : "button primary", href }, `Continue on ${name}`)),
+    ...(links.some(({ href }) => isUnencrypted(href)) ? [h("p", { class: "note" }, "The connection to another machine is not encrypted. Others on this network can read what you enter there.")] : []),
   );
   byId("warnings").replaceChildren(...warnings().map((warning) => h("li", {}, ...prose(sentence(warning)))));
 }

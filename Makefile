@@ -22,7 +22,7 @@ BINARY := $(or $(STEGCLUSTER),$(TARGET_DIR)/release/stegcluster)
 BUILD_BINARY := $(if $(STEGCLUSTER),,build)
 
 .PHONY: help demo test install check test-slow browser-test sim setup clean \
-  build static reader package release pictures fuzz audit bench-links bench-marks
+  build static reader package release pictures fuzz audit bench-links bench-class bench-marks
 
 # The default target lists the headings and the descriptions that follow two hash signs.
 help:
@@ -159,6 +159,9 @@ audit: ## Look for known vulnerabilities of dependencies; needs the network
 # LINKS takes more options, such as LINKS='--links hotspot --phases crash'. Needs etcd and iproute2.
 bench-links: $(BUILD_BINARY) ## Compare the failover with that of etcd, as in the README
 	benches/system/cluster/links.py $(BINARY) $(LINKS)
+
+bench-class: $(BUILD_BINARY) ## Play the guide's demonstration before 30 tabs and ten phones that embed in PHOTO=FILE
+	benches/system/cluster/classroom.py $(BINARY) $(or $(PHOTO),$(error PHOTO=FILE names a JPEG from a phone))
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm
 # and libmagic.

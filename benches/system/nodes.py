@@ -81,14 +81,17 @@ class Node:
         command.append(f"--peers={peers}" if peers else "--init")
         self.spawn(command)
 
-    def spawn(self, command, cwd=None):
-        """Runs `command` as this node, without the STEGCLUSTER_ and ETCD_ variables of the environment."""
+    def environment(self):
+        """Returns this process's variables, with the node's own homes, and without STEGCLUSTER_ and ETCD_ variables."""
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_"))}
-        homes = {"XDG_DATA_HOME": f"{self.data_dir}.share", "XDG_STATE_HOME": f"{self.data_dir}.state"}
+        homes = {f"XDG_{kind}_HOME": f"{self.data_dir}.{kind.lower()}" for kind in ("DATA", "STATE", "CACHE")}
+        return {**clean, **homes, "NO_COLOR": "1"}
+
+    def spawn(self, command, cwd=None):
+        """Runs `command` as this node."""
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env={**clean, **homes, "NO_COLOR": "1"},
+                command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment(),
             )
 
     def signal(self, number):
@@ -213,14 +216,19 @@ def single_node(binary, flags=()):
         yield cluster.nodes[0]
 
 
-def post_form(node, route, fields, accept="*/*", headers=None):
-    """Sends `fields`, a dict of bytes, to /api/v1/ROUTE as a multipart form. Returns the status and the body."""
+def encode_form(fields):
+    """Encodes `fields`, a dict of bytes, as a multipart form. Returns the content type and the body."""
     boundary = os.urandom(16).hex().encode()
     part = b'--%s\r\nContent-Disposition: form-data; name="%s"; filename="a"\r\n\r\n%s\r\n'
     body = b"".join(part % (boundary, name.encode(), value) for name, value in fields.items())
-    content_type = f"multipart/form-data; boundary={boundary.decode()}"
+    return f"multipart/form-data; boundary={boundary.decode()}", body + b"--%s--\r\n" % boundary
+
+
+def post_form(node, route, fields, accept="*/*", headers=None):
+    """Sends `fields` to /api/v1/ROUTE; see `encode_form`. Returns the status and the body."""
+    content_type, body = encode_form(fields)
     headers = {"Content-Type": content_type, "Accept": accept, **(headers or {})}
-    return fetch(f"{node.url}/api/v1/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
+    return fetch(f"{node.url}/api/v1/{route}", body, headers, timeout=300)
 
 
 def fill(node, records, clients=64):

@@ -3,7 +3,7 @@
 
 use stegcluster_imaging::decode::{ImageFile, is_jpeg};
 use stegcluster_imaging::metadata::{
-    MetadataPolicy, filter_jpeg, has_position, repair_after_embed,
+    MetadataPolicy, OutputKind, filter_jpeg, has_position, repair_after_embed,
 };
 
 use crate::images::PIXELS_MAX;
@@ -60,12 +60,12 @@ fn filter(file: &[u8]) {
     drop(source.conversion_losses());
     let chunks = source.metadata();
     for policy in [MetadataPolicy::Auto, MetadataPolicy::Drop, MetadataPolicy::Keep] {
-        let (filtered, _) = chunks.filtered(policy);
+        let (filtered, _) = chunks.filtered(OutputKind::MarkedCopy, policy);
         filtered.needs_png_for_colour();
         filtered.chunks();
         assert!(filtered.add_to_jpeg(JPEG).ends_with(b"\xff\xd9"));
         if is_jpeg(file) {
-            assert!(filter_jpeg(file, policy).0.ends_with(b"\xff\xd9"));
+            assert!(filter_jpeg(file, OutputKind::MarkedCopy, policy).0.ends_with(b"\xff\xd9"));
         }
     }
     if is_jpeg(file) {

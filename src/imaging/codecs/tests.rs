@@ -4,7 +4,7 @@ use crate::decode::{Image, ImageFile, Orientation, to_8_bit};
 use crate::format::FileFormat::{self, Avif, Gif, Heic, Jpeg, JpegXl, Png, Tiff, WebP};
 use crate::format::sniff;
 use crate::loss::Loss;
-use crate::metadata::MetadataPolicy;
+use crate::metadata::{MetadataPolicy, OutputKind};
 use crate::{Digest, ImageError};
 
 /// The colours of every test image: top left, top right, bottom left, bottom right.
@@ -107,7 +107,10 @@ fn credit_is_kept_without_a_second_rotation() {
 #[test]
 fn tiff_keeps_iptc_credit_and_resolution() {
     let file = testdata!("credit.tif");
-    let (kept, losses) = ImageFile::open(file).unwrap().metadata().filtered(MetadataPolicy::Auto);
+    let (kept, losses) = ImageFile::open(file)
+        .unwrap()
+        .metadata()
+        .filtered(OutputKind::MarkedCopy, MetadataPolicy::Auto);
     let contents = Vec::from_iter(kept.chunks().into_iter().flat_map(|it| it.content));
     assert!(memchr::memmem::find(&contents, b"Iris Iptc").is_some());
     assert_eq!(losses, [Loss::Gps]);

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
-use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_imaging::{subprocess, synthetic};
 
 /// The largest acceptable mean change of a sample, out of 255.
@@ -28,7 +28,8 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
 fn convert() -> Result<(), Box<dyn Error>> {
     let png = synthetic::dataset(0).ok_or("there is no such image")?;
     let mut source = ImageFile::open(&png)?;
-    let (metadata, _losses) = source.metadata().filtered(MetadataPolicy::Auto);
+    let (metadata, _losses) =
+        source.metadata().filtered(OutputKind::MarkedCopy, MetadataPolicy::Auto);
     let original = source.decode_upright()?;
 
     let encoder = LossyEncoder { format: LossyFormat::WebP, quality: 90 };

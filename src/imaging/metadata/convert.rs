@@ -9,7 +9,7 @@ use super::exif::{self, Target};
 use super::fields::{ColourSpace, Fields};
 use super::ifd::Tiff;
 use super::jpeg::{self, RawMetadata};
-use super::policy::MetadataPolicy;
+use super::policy::{MetadataPolicy, OutputKind};
 use super::rgb_space::RgbSpace;
 use super::{icc, xmp};
 use crate::colour::Cicp;
@@ -78,9 +78,10 @@ impl ImageMetadata {
         }
     }
 
-    /// Returns what `policy` allows in a watermarked copy, and the losses to report.
-    pub fn filtered(&self, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
-        let mut kept = Self { colour: self.colour.clone(), fields: self.fields.filtered(policy) };
+    /// Returns what `policy` allows in `output`, and the losses to report.
+    pub fn filtered(&self, output: OutputKind, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
+        let mut kept =
+            Self { colour: self.colour.clone(), fields: self.fields.filtered(output, policy) };
         if let Some(index) = kept.colour.iter().position(|chunk| chunk.kind == *b"iCCP") {
             if let Some(profile) = self.profile() {
                 kept.colour[index] = Chunk::profile(&profile);
@@ -97,7 +98,7 @@ impl ImageMetadata {
     /// copied without inflating it.
     pub fn for_stego(&self, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
         let policy = if policy == MetadataPolicy::Auto { MetadataPolicy::Drop } else { policy };
-        let mut fields = self.fields.filtered(policy);
+        let mut fields = self.fields.filtered(OutputKind::StegoImage, policy);
         let losses = std::mem::take(&mut fields.losses);
         (Self { colour: self.colour.clone(), fields }, losses)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::geotag::has_geotag;
-use super::policy::MetadataPolicy;
+use super::policy::{MetadataPolicy, OutputKind};
 use crate::loss::Loss;
 
 /// Maximum [`written_bytes`] of all texts together, so that each block fits in a JPEG segment.
@@ -29,6 +29,29 @@ pub(super) enum Property {
     /// A coordinate as XMP states it, such as `52,30.5N`.
     Latitude,
     Longitude,
+    /// This and all later properties are only for marked copies.
+    UsageTerms,
+    /// The address of a page about the rights.
+    WebStatement,
+    /// The address of a Creative Commons licence.
+    Licence,
+    /// `True` if the image is under copyright, and `False` if it is in the public domain.
+    CopyrightFlag,
+    /// The same, as an address from the PLUS vocabulary.
+    CopyrightStatus,
+    /// An embargo, for example.
+    Instructions,
+    /// Whether AI may be trained on the image, as an address from the PLUS vocabulary.
+    DataMining,
+    /// The text to which `DataMining` may refer.
+    OtherConstraints,
+    CreatorEmail,
+    CreatorWebsite,
+    Headline,
+    Source,
+    AltText,
+    /// How the image was made, such as by a camera or by AI.
+    DigitalSourceType,
 }
 
 /// The colour space that Exif data declares. An ICC profile overrides it.
@@ -59,13 +82,13 @@ impl Fields {
         self.texts.get(&property).map_or(&[], Vec::as_slice)
     }
 
-    /// Gives a property its values, unless an earlier source did. Keywords are collected from all
-    /// sources. Ignores blank texts, which many cameras write.
+    /// Gives a property its values, unless an earlier source did. Ignores blank texts, which many cameras write.
     pub fn add(&mut self, property: Property, texts: impl IntoIterator<Item = String>) {
+        if !self.texts(property).is_empty() {
+            return;
+        }
         let count_max = match property {
-            Property::Keywords => ITEMS_MAX,
-            _ if !self.texts(property).is_empty() => return,
-            Property::Creator => ITEMS_MAX,
+            Property::Creator | Property::Keywords => ITEMS_MAX,
             _ => 1,
         };
         let mut total_bytes: usize =
@@ -105,10 +128,14 @@ impl Fields {
         }
     }
 
-    /// Returns the fields that `policy` allows. Does not report a loss that the user asked for.
-    pub fn filtered(&self, policy: MetadataPolicy) -> Self {
+    /// Returns the fields that `policy` allows in `output`. Does not report a loss that the user
+    /// asked for.
+    pub fn filtered(&self, output: OutputKind, policy: MetadataPolicy) -> Self {
         let mut kept = self.clone();
-        if policy == MetadataPolicy::Auto && self.has_position() {
+        if output == OutputKind::StegoImage {
+            kept.texts.retain(|property, _| !property.is_only_for_copies());
+        }
+        if policy == MetadataPolicy::Auto && kept.has_position() {
             kept.report(Loss::Gps);
         }
         match policy {
@@ -155,6 +182,10 @@ impl Fields {
 }
 
 impl Property {
+    fn is_only_for_copies(self) -> bool {
+        self >= Self::UsageTerms
+    }
+
     fn is_free_text(self) -> bool {
         !matches!(self, Self::Date | Self::Latitude | Self::Longitude)
     }

@@ -15,11 +15,14 @@ const PREAMBLE: &[u8] = b"\x1c\x01\0\0\x02\0\x04\x1c\x01\x5a\0\x03\x1b%G\x1c\x02
 const RESOURCE: &[u8] = b"8BIM\x04\x04";
 
 /// Each property with the number of its dataset, and with the most bytes that the standard allows.
-const DATASETS: [(Property, u8, usize); 6] = [
+const DATASETS: [(Property, u8, usize); 9] = [
     (Property::Title, 5, 64),
     (Property::Keywords, 25, 64),
+    (Property::Instructions, 40, 256),
     (Property::Creator, 80, 32),
+    (Property::Headline, 105, 256),
     (Property::Credit, 110, 32),
+    (Property::Source, 115, 32),
     (Property::Copyright, 116, 128),
     (Property::Caption, 120, 2000),
 ];

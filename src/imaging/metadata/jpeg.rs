@@ -6,7 +6,7 @@ use super::attachments::container_losses;
 use super::blocks::Blocks;
 use super::exif::{self, CENTIMETRES_PER_INCH, Target};
 use super::fields::Fields;
-use super::policy::MetadataPolicy;
+use super::policy::{MetadataPolicy, OutputKind};
 use super::{icc, iptc, xmp};
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment, next_segment,
@@ -30,11 +30,15 @@ const PROFILE_PART_BYTES_MAX: usize = 65_519;
 type Jfif = [u8; 7];
 
 /// Returns the JPEG with only the segments needed for decoding and the fields that `policy`
-/// allows, and the losses to report. Entropy-coded data and orientation are unchanged. The result
-/// always ends with EOI, so it does not show whether `file` was truncated.
-pub fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
+/// allows in `output`, and the losses to report. Entropy-coded data and orientation are unchanged.
+/// The result always ends with EOI, so it does not show whether `file` was truncated.
+pub fn filter_jpeg(
+    file: &[u8],
+    output: OutputKind,
+    policy: MetadataPolicy,
+) -> (Vec<u8>, Vec<Loss>) {
     let raw = RawMetadata::new(file);
-    let mut fields = raw.fields().filtered(policy);
+    let mut fields = raw.fields().filtered(output, policy);
     let stored_profile = raw.profile();
     let profile = stored_profile.as_deref().and_then(icc::checked);
     if stored_profile.is_some() && profile.is_none() {

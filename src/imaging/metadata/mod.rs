@@ -34,7 +34,7 @@ pub(crate) use self::chunks::SIGNATURE;
 pub use self::convert::ImageMetadata;
 pub use self::jpeg::filter_jpeg;
 pub(crate) use self::memory::{png_metadata_bytes, reading_bytes};
-pub use self::policy::MetadataPolicy;
+pub use self::policy::{MetadataPolicy, OutputKind};
 pub use self::position::{has_free_text, has_position};
 pub use self::rgb_space::RgbSpace;
 

@@ -18,6 +18,15 @@ pub enum MetadataPolicy {
     NoLocation,
 }
 
+/// What an output image is for. That decides which fields are allow-listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OutputKind {
+    /// It also keeps the terms under which it is sent, and the creator's addresses.
+    MarkedCopy,
+    /// It keeps fewer fields, because its sender may want to stay unknown.
+    StegoImage,
+}
+
 impl From<Option<Metadata>> for MetadataPolicy {
     fn from(choice: Option<Metadata>) -> Self {
         match choice {

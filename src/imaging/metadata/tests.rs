@@ -9,6 +9,7 @@ use image::metadata::Orientation;
 use stegcluster_fixtures::images::reference_decoder;
 
 use super::MetadataPolicy::{Auto, Drop, Keep, NoLocation};
+use super::OutputKind::{MarkedCopy, StegoImage};
 use super::bytes::{be32, contains_any};
 use super::fields::Property::{self, Caption, Copyright, Creator, Credit, Date, Keywords, Title};
 use super::fields::{ColourSpace, Fields};
@@ -40,6 +41,10 @@ fn segment(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
 fn jpeg(segments: &[u8]) -> Vec<u8> {
     let file = plain();
     [&file[..20], segments, &file[20..]].concat()
+}
+
+fn filter_jpeg(file: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
+    super::filter_jpeg(file, MarkedCopy, policy)
 }
 
 fn has(file: &[u8], text: &str) -> bool {
@@ -257,6 +262,64 @@ fn each_block_of_a_copy_has_the_fields_that_it_can_hold() {
     );
 }
 
+/// Returns XMP in which each text of the terms begins with `term`. `contact` is its creator's.
+fn terms(contact: &str) -> Vec<u8> {
+    let namespaces = "xmlns:rights='http://ns.adobe.com/xap/1.0/rights/' \
+        xmlns:plus='http://ns.useplus.org/ldf/xmp/1.0/' xmlns:cc='http://creativecommons.org/ns#' \
+        xmlns:core='http://iptc.org/std/Iptc4xmpCore/1.0/xmlns/' \
+        xmlns:ext='http://iptc.org/std/Iptc4xmpExt/2008-02-29/'";
+    let attributes = "p:Credit='Ada' p:Instructions='term1' p:Headline='term2' p:Source='term3' \
+        rights:WebStatement='term4' rights:Marked='term5' plus:DataMining='term6' \
+        plus:CopyrightStatus='term7' ext:DigitalSourceType='term8'";
+    let elements = "<rights:UsageTerms><r:Alt><r:li>term9</r:li></r:Alt></rights:UsageTerms>\
+        <plus:OtherConstraints><r:Alt><r:li>termA</r:li></r:Alt></plus:OtherConstraints>\
+        <core:AltTextAccessibility><r:Alt><r:li>termB</r:li></r:Alt></core:AltTextAccessibility>\
+        <cc:license r:resource='termC?a&amp;\"b'/>";
+    xmp(&format!("{namespaces} {attributes}"), &format!("{elements}{contact}"))
+}
+
+#[test]
+fn copy_keeps_its_terms_and_a_stego_image_gets_none_of_them() {
+    let fields = "core:CiEmailWork='termD' core:CiUrlWork='termE' core:CiAdrCity='Paris'";
+    for contact in [
+        format!("<core:CreatorContactInfo {fields}/>"),
+        format!("<core:CreatorContactInfo><r:Description {fields}/></core:CreatorContactInfo>"),
+        "<core:CreatorContactInfo r:parseType='Resource'><core:CiAdrCity>Paris</core:CiAdrCity>\
+         <core:CiEmailWork>termD</core:CiEmailWork><core:CiUrlWork>termE</core:CiUrlWork>\
+         </core:CreatorContactInfo>"
+            .to_owned(),
+    ] {
+        let file = jpeg(&terms(&contact));
+        let (copy, losses) = filter_jpeg(&file, Auto);
+        assert_eq!(losses, []);
+        let packet = &RawMetadata::new(&copy).blocks.xmp[0];
+        for number in 1..=0xe {
+            assert!(has(packet, &format!("term{number:X}")), "{number:X} of {contact}");
+        }
+        assert!(!has(&copy, "Paris"));
+        assert_eq!(filter_jpeg(&copy, Auto), (copy.clone(), vec![]));
+
+        let metadata = ImageMetadata::from_jpeg(&file, false);
+        for stego in [
+            super::filter_jpeg(&file, StegoImage, NoLocation).0,
+            contents(&metadata.filtered(StegoImage, Keep).0),
+            contents(&metadata.for_stego(Keep).0),
+        ] {
+            assert!(has(&stego, "Ada") && !has(&stego, "term"));
+        }
+    }
+}
+
+#[test]
+fn iptc_gives_instructions_but_keywords_only_if_the_xmp_has_none() {
+    let datasets = b"\x1c\x02\x19\0\x05?esko\x1c\x02\x28\0\x07Embargo";
+    let iptc = segment(0xed, &[b"Photoshop 3.0\0", datasets]);
+    assert_eq!(copied(&iptc, Keywords), "?esko");
+    let both = [xmp("", "<d:subject><r:Bag><r:li>Česko</r:li></r:Bag></d:subject>"), iptc].concat();
+    assert_eq!(copied(&both, Keywords), "Česko");
+    assert_eq!(copied(&both, Property::Instructions), "Embargo");
+}
+
 #[test]
 fn text_that_is_too_long_for_iptc_is_not_truncated() {
     let credit = "Ada Lovelace for the Analytical Picture Agency";
@@ -325,7 +388,7 @@ fn resolution_is_kept_and_follows_the_rotation() {
     ];
     let file = jpeg(&exif(&tiff(&tags, None)));
     assert_eq!(fields(&filter_jpeg(&file, Drop).0).resolution, Some([200, 100]));
-    let (upright, _) = ImageFile::open(&file).unwrap().metadata().filtered(Drop);
+    let (upright, _) = ImageFile::open(&file).unwrap().metadata().filtered(MarkedCopy, Drop);
     let converted = upright.add_to_jpeg(&plain());
     assert_eq!(fields(&converted).resolution, Some([100, 200]));
     assert_eq!(converted.len(), plain().len(), "JFIF has it, so it needs no Exif data");
@@ -425,7 +488,7 @@ fn truncated_png_text_is_reported() {
         for length in 1..text.len() {
             let content = [&b"XML:com.adobe.xmp\0"[..], &[flag, 0, 0, 0], &text[..length]].concat();
             let metadata = ImageMetadata::from_png(&png(&[(b"iTXt", &content)]));
-            let (kept, losses) = metadata.filtered(Auto);
+            let (kept, losses) = metadata.filtered(MarkedCopy, Auto);
             let has_credit = kept.chunks().iter().any(|chunk| has(&chunk.content, "Agency"));
             assert!(has_credit || losses == [Loss::Caption], "flag {flag}, {length} bytes");
         }
@@ -491,7 +554,7 @@ fn credit_in_unusual_places_is_kept() {
     ] {
         assert_eq!(copied(&place, Creator), "Anna");
         let converted = ImageMetadata::from_jpeg(&jpeg(&place), false);
-        assert!(has(&contents(&converted.filtered(Auto).0), "Anna"));
+        assert!(has(&contents(&converted.filtered(MarkedCopy, Auto).0), "Anna"));
     }
 }
 
@@ -546,7 +609,7 @@ fn profile_ends_at_its_declared_size_and_a_corrupt_one_is_reported() {
     for corrupt in [&plain(), &ordinary[..150]] {
         let file = jpeg(&icc(corrupt));
         assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![Loss::ColourProfile]));
-        let (converted, losses) = ImageMetadata::from_jpeg(&file, false).filtered(Auto);
+        let (converted, losses) = ImageMetadata::from_jpeg(&file, false).filtered(MarkedCopy, Auto);
         assert!(!converted.has_profile() && losses == [Loss::ColourProfile]);
     }
 }
@@ -595,7 +658,7 @@ fn embedding_leaves_a_correct_index_and_no_manifest() {
 
 #[test]
 fn converted_jpeg_keeps_its_credit_in_every_format() {
-    let (chunks, losses) = ImageMetadata::from_jpeg(&photo(), false).filtered(Auto);
+    let (chunks, losses) = ImageMetadata::from_jpeg(&photo(), false).filtered(MarkedCopy, Auto);
     assert_eq!(losses, []);
     let mut webp = Vec::new();
     WebPEncoder::new_lossless(&mut webp)
@@ -631,7 +694,7 @@ fn png_text_is_read_and_written_as_xmp() {
         (b"tEXt", raw_iptc.as_bytes()),
     ]);
     let source = ImageMetadata::from_png(&file);
-    let (kept, losses) = source.filtered(Auto);
+    let (kept, losses) = source.filtered(MarkedCopy, Auto);
     assert_eq!(losses, []);
     assert!(!contains_any(&contents(&kept), &[b"private", b"JFIF", b"ffd8"]));
     let chunks = kept.chunks();
@@ -639,7 +702,7 @@ fn png_text_is_read_and_written_as_xmp() {
     let expected = ["Jörg", "Anna; Editor", "Agency", "Größe", "", "", PHOTO_TEXTS[6]];
     assert_eq!(texts(&chunks::read_fields(&copy)), expected);
     assert_eq!(texts(&fields(&kept.add_to_jpeg(&plain()))), expected);
-    assert!(source.filtered(Drop).0.chunks().is_empty());
+    assert!(source.filtered(MarkedCopy, Drop).0.chunks().is_empty());
 }
 
 #[test]
@@ -659,7 +722,7 @@ fn zlib_bombs_are_not_inflated() {
     encoder.write_all(&vec![b' '; 17 << 20]).unwrap();
     let bomb = encoder.finish().unwrap();
     let file = png(&[(b"iCCP", &bomb), (b"zTXt", &bomb), (b"zTXt", &bomb)]);
-    let (kept, losses) = ImageMetadata::from_png(&file).filtered(Auto);
+    let (kept, losses) = ImageMetadata::from_png(&file).filtered(MarkedCopy, Auto);
     assert_eq!((contents(&kept), losses), (vec![], vec![Loss::Caption, Loss::ColourProfile]));
 }
 
@@ -719,7 +782,7 @@ fn inflated_chunks_stay_within_the_estimate() {
             (b"iCCP", &deflated(b"_\0\0", &profile(&vec![0; padding]))),
             (b"zTXt", &deflated(b"XML:com.adobe.xmp\0\0", text.as_bytes())),
         ]);
-        assert_eq!(ImageMetadata::from_png(&file).filtered(Auto).1, losses);
+        assert_eq!(ImageMetadata::from_png(&file).filtered(MarkedCopy, Auto).1, losses);
         assert!((2 * 200_000..16 << 20).contains(&reading_bytes(&file, None)));
     }
     assert_eq!(reading_bytes(&plain(), None), 0);
@@ -732,7 +795,7 @@ fn floods_of_deflate_blocks_are_not_inflated() {
     for (count, losses) in [(10, vec![]), (300_000, vec![Loss::Caption])] {
         let title = [&b"Title\0\0\x78\x01"[..], &empty.repeat(count), &last[..]].concat();
         let chunks = ImageMetadata::from_png(&png(&[(b"zTXt", &title)]));
-        assert_eq!(chunks.filtered(Auto).1, losses);
+        assert_eq!(chunks.filtered(MarkedCopy, Auto).1, losses);
     }
 }
 
@@ -778,7 +841,10 @@ fn truncated_and_mutated_files_cause_no_panic() {
             repair_after_embed(&file, input.clone());
             has_position(&input);
             if at % 4 == 0 {
-                ImageMetadata::from_jpeg(&input, false).filtered(Auto).0.add_to_jpeg(&input);
+                ImageMetadata::from_jpeg(&input, false)
+                    .filtered(MarkedCopy, Auto)
+                    .0
+                    .add_to_jpeg(&input);
             }
         }
     }

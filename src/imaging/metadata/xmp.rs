@@ -1,6 +1,7 @@
 //! Reads the allow-listed fields from an XMP packet (ISO 16684-1) with `roxmltree`, and writes them
 //! as a new packet.
 
+use itertools::Itertools as _;
 use memchr::{memchr, memchr_iter, memchr2, memchr2_iter, memmem};
 use roxmltree::{Document, Node};
 
@@ -24,24 +25,62 @@ const PHOTOSHOP: Namespace =
     Namespace { prefix: "photoshop", uri: "http://ns.adobe.com/photoshop/1.0/" };
 const TIFF: Namespace = Namespace { prefix: "tiff", uri: "http://ns.adobe.com/tiff/1.0/" };
 const XMP: Namespace = Namespace { prefix: "xmp", uri: "http://ns.adobe.com/xap/1.0/" };
+const RIGHTS: Namespace =
+    Namespace { prefix: "xmpRights", uri: "http://ns.adobe.com/xap/1.0/rights/" };
+const CC: Namespace = Namespace { prefix: "cc", uri: "http://creativecommons.org/ns#" };
+const PLUS: Namespace = Namespace { prefix: "plus", uri: "http://ns.useplus.org/ldf/xmp/1.0/" };
+const IPTC_CORE: Namespace =
+    Namespace { prefix: "Iptc4xmpCore", uri: "http://iptc.org/std/Iptc4xmpCore/1.0/xmlns/" };
+const IPTC_EXTENSION: Namespace =
+    Namespace { prefix: "Iptc4xmpExt", uri: "http://iptc.org/std/Iptc4xmpExt/2008-02-29/" };
 
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Namespace {
     prefix: &'static str,
     uri: &'static str,
 }
 
-/// The name of each property (IPTC Photo Metadata Standard).
-const NAMES: [(Property, Namespace, &str); 9] = [
-    (Property::Creator, DC, "creator"),
-    (Property::Copyright, DC, "rights"),
-    (Property::Credit, PHOTOSHOP, "Credit"),
-    (Property::Title, DC, "title"),
-    (Property::Caption, DC, "description"),
-    (Property::Date, PHOTOSHOP, "DateCreated"),
-    (Property::Latitude, EXIF, "GPSLatitude"),
-    (Property::Longitude, EXIF, "GPSLongitude"),
-    (Property::Keywords, DC, "subject"),
+/// How XMP writes the value of a property.
+#[derive(Clone, Copy)]
+enum Form {
+    Text,
+    /// A text that may have translations. We keep only the default language.
+    Translated,
+    OrderedList,
+    List,
+    /// An address, in an attribute.
+    Resource,
+}
+
+/// The name and the form of each property (IPTC Photo Metadata Standard).
+const NAMES: [(Property, Namespace, &str, Form); 21] = [
+    (Property::Creator, DC, "creator", Form::OrderedList),
+    (Property::Copyright, DC, "rights", Form::Translated),
+    (Property::Credit, PHOTOSHOP, "Credit", Form::Text),
+    (Property::Title, DC, "title", Form::Translated),
+    (Property::Caption, DC, "description", Form::Translated),
+    (Property::Date, PHOTOSHOP, "DateCreated", Form::Text),
+    (Property::Latitude, EXIF, "GPSLatitude", Form::Text),
+    (Property::Longitude, EXIF, "GPSLongitude", Form::Text),
+    (Property::UsageTerms, RIGHTS, "UsageTerms", Form::Translated),
+    (Property::WebStatement, RIGHTS, "WebStatement", Form::Text),
+    (Property::Licence, CC, "license", Form::Resource),
+    (Property::CopyrightFlag, RIGHTS, "Marked", Form::Text),
+    (Property::CopyrightStatus, PLUS, "CopyrightStatus", Form::Text),
+    (Property::Instructions, PHOTOSHOP, "Instructions", Form::Text),
+    (Property::DataMining, PLUS, "DataMining", Form::Text),
+    (Property::OtherConstraints, PLUS, "OtherConstraints", Form::Translated),
+    (Property::Headline, PHOTOSHOP, "Headline", Form::Text),
+    (Property::Source, PHOTOSHOP, "Source", Form::Text),
+    (Property::AltText, IPTC_CORE, "AltTextAccessibility", Form::Translated),
+    (Property::DigitalSourceType, IPTC_EXTENSION, "DigitalSourceType", Form::Text),
+    // They are last, so that many keywords leave room for the rest.
+    (Property::Keywords, DC, "subject", Form::List),
 ];
+/// The structure with the creator's contact, and the names of the fields that we keep of it.
+const CONTACT: &str = "CreatorContactInfo";
+const CONTACT_NAMES: [(Property, &str); 2] =
+    [(Property::CreatorEmail, "CiEmailWork"), (Property::CreatorWebsite, "CiUrlWork")];
 /// The names that some programs use instead. We only read them.
 const ALIASES: [(Property, Namespace, &str); 5] = [
     (Property::Creator, TIFF, "Artist"),
@@ -58,13 +97,29 @@ pub(super) fn read(packet: &[u8], fields: &mut Fields) {
     let Some(root) = document.descendants().find(|node| node.has_tag_name((RDF, "RDF"))) else {
         return;
     };
-    for (property, namespace, name) in NAMES.into_iter().chain(ALIASES) {
-        let name = (namespace.uri, name);
-        let attributes = root.children().filter_map(|description| description.attribute(name));
-        let elements = root.children().flat_map(|description| description.children());
-        let values = elements.filter(|node| node.has_tag_name(name)).flat_map(values);
-        fields.add(property, attributes.chain(values).map(str::to_owned));
+    let descriptions = Vec::from_iter(root.children());
+    let properties = descriptions.iter().flat_map(Node::children);
+    // The fields of a structure are in its own element, or in an `rdf:Description` below that.
+    let contact = properties.filter(|node| node.has_tag_name((IPTC_CORE.uri, CONTACT)));
+    let contact = Vec::from_iter(contact.flat_map(|node| node.children().chain([node])));
+    for (property, name) in CONTACT_NAMES {
+        fields.add(property, texts_in(&contact, (IPTC_CORE.uri, name)));
     }
+    let names = NAMES.map(|(property, namespace, name, _)| (property, namespace, name));
+    for (property, namespace, name) in names.into_iter().chain(ALIASES) {
+        fields.add(property, texts_in(&descriptions, (namespace.uri, name)));
+    }
+}
+
+/// Returns the texts of the property `name`, which is an attribute or a child of one of `parents`.
+fn texts_in<'a>(
+    parents: &'a [Node<'a, '_>],
+    name: (&'a str, &'a str),
+) -> impl Iterator<Item = String> {
+    let attributes = parents.iter().filter_map(move |parent| parent.attribute(name));
+    let elements = parents.iter().flat_map(Node::children);
+    let values = elements.filter(move |node| node.has_tag_name(name)).flat_map(values);
+    attributes.chain(values).map(str::to_owned)
 }
 
 /// Returns the text of a property, or the items of its list. The default language comes first.
@@ -74,7 +129,7 @@ fn values<'a>(property: Node<'a, '_>) -> Vec<&'a str> {
         None => vec![property],
     };
     nodes.sort_by_key(|node| node.attribute((XML, "lang")) != Some("x-default"));
-    nodes.iter().filter_map(Node::text).collect()
+    nodes.iter().filter_map(|node| node.attribute((RDF, "resource")).or(node.text())).collect()
 }
 
 /// Returns the XML without the padding and control characters that some writers add. Returns `None`
@@ -131,25 +186,30 @@ pub(super) fn reading_bytes(packet_bytes: usize) -> usize {
 /// Returns a packet that fits in a JPEG segment, or `None` if there is no text.
 pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
     let mut body = String::new();
-    for (property, Namespace { prefix, .. }, name) in NAMES {
-        let texts = fields.texts(property);
-        let Some(first) = texts.first().map(|text| escape(text)) else { continue };
-        let items = texts.iter().map(|text| format!("<rdf:li>{}</rdf:li>", escape(text)));
-        let value = match property {
-            Property::Creator => format!("<rdf:Seq>{}</rdf:Seq>", items.collect::<String>()),
-            Property::Keywords => format!("<rdf:Bag>{}</rdf:Bag>", items.collect::<String>()),
-            Property::Copyright | Property::Title | Property::Caption => {
-                format!("<rdf:Alt><rdf:li xml:lang=\"x-default\">{first}</rdf:li></rdf:Alt>")
-            }
-            Property::Credit | Property::Date | Property::Latitude | Property::Longitude => first,
-        };
-        body += &format!("<{prefix}:{name}>{value}</{prefix}:{name}>\n");
+    // These three are always declared, as in version 0.6.0. So a copy without terms keeps its bytes.
+    let mut namespaces = vec![DC, EXIF, PHOTOSHOP];
+    for (property, namespace, name, form) in NAMES {
+        if let Some(element) = element(&namespace, name, form, fields.texts(property)) {
+            body += &element;
+            namespaces.push(namespace);
+        }
+    }
+    let contact: String = CONTACT_NAMES
+        .into_iter()
+        .filter_map(|(property, name)| {
+            element(&IPTC_CORE, name, Form::Text, fields.texts(property))
+        })
+        .collect();
+    if !contact.is_empty() {
+        let tag = format!("{}:{CONTACT}", IPTC_CORE.prefix);
+        body += &format!("<{tag} rdf:parseType=\"Resource\">\n{contact}</{tag}>\n");
+        namespaces.push(IPTC_CORE);
     }
     if body.is_empty() {
         return None;
     }
     let declare = |Namespace { prefix, uri }| format!(" xmlns:{prefix}=\"{uri}\"");
-    let declarations = [DC, EXIF, PHOTOSHOP].map(declare).concat();
+    let declarations: String = namespaces.into_iter().unique().map(declare).collect();
     let packet = format!(
         "<?xpacket begin=\"\u{feff}\" id=\"W5M0MpCehiHzreSzNTczkc9d\"?>\n\
          <x:xmpmeta xmlns:x=\"adobe:ns:meta/\"><rdf:RDF xmlns:rdf=\"{RDF}\">\n\
@@ -157,6 +217,27 @@ pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
          </rdf:Description></rdf:RDF></x:xmpmeta>\n<?xpacket end=\"w\"?>"
     );
     Some(packet.into_bytes())
+}
+
+/// Returns a property as one line of XML, or `None` if it has no text.
+fn element(namespace: &Namespace, name: &str, form: Form, texts: &[String]) -> Option<String> {
+    let tag = format!("{}:{name}", namespace.prefix);
+    let first = escape(texts.first()?);
+    let items = texts.iter().map(|text| format!("<rdf:li>{}</rdf:li>", escape(text)));
+    let value = match form {
+        Form::Text => first,
+        Form::Translated => {
+            format!("<rdf:Alt><rdf:li xml:lang=\"x-default\">{first}</rdf:li></rdf:Alt>")
+        }
+        Form::OrderedList => format!("<rdf:Seq>{}</rdf:Seq>", items.collect::<String>()),
+        Form::List => format!("<rdf:Bag>{}</rdf:Bag>", items.collect::<String>()),
+        Form::Resource => {
+            // No address has a quotation mark. An entity would exceed the bound of `written_bytes`.
+            let address = first.replace('"', "'");
+            return Some(format!("<{tag} rdf:resource=\"{address}\"/>\n"));
+        }
+    };
+    Some(format!("<{tag}>{value}</{tag}>\n"))
 }
 
 fn escape(text: &str) -> String {

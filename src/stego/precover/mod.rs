@@ -16,7 +16,7 @@ use stegcluster_imaging::jpeg::compress;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::LossyFormat;
 use stegcluster_imaging::luma::{contrasting_background, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy, OutputKind};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};
 
 use crate::error::{Result, StegoError};
@@ -134,7 +134,7 @@ impl Conversion {
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
         let policy = if is_dropped { MetadataPolicy::Drop } else { policy };
-        let (metadata, mut removed) = self.metadata.filtered(policy);
+        let (metadata, mut removed) = self.metadata.filtered(OutputKind::StegoImage, policy);
         removed.retain(|loss| !self.losses.contains(loss));
         (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())
     }
@@ -148,9 +148,10 @@ pub(crate) fn keep_metadata(
     policy: MetadataPolicy,
 ) -> (Vec<u8>, Vec<Loss>) {
     match policy {
-        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, policy),
+        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy),
         MetadataPolicy::NoLocation => {
-            let (filtered, mut losses) = metadata::filter_jpeg(&stego, policy);
+            let (filtered, mut losses) =
+                metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy);
             if filtered != stego {
                 losses.push(Loss::CameraHeader);
             }

@@ -18,7 +18,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, luma, white_level};
-use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy, OutputKind};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{ImageError, png};
 use stegcluster_types::{
@@ -78,7 +78,7 @@ impl CopyOptions {
         if self.keeps_jpeg() && jpeg::coefficient_bytes(source.bytes()).is_some() {
             return "image/jpeg";
         }
-        let (metadata, _) = source.metadata().filtered(self.metadata);
+        let (metadata, _) = source.metadata().filtered(OutputKind::MarkedCopy, self.metadata);
         match self.lossy_format(source, &metadata) {
             Some(LossyFormat::Jpeg) => "image/jpeg",
             Some(LossyFormat::WebP) => "image/webp",
@@ -450,7 +450,7 @@ fn open_jpeg(
     policy: MetadataPolicy,
     warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Jpeg, ImageError> {
-    let (filtered, losses) = metadata::filter_jpeg(file, policy);
+    let (filtered, losses) = metadata::filter_jpeg(file, OutputKind::MarkedCopy, policy);
     let jpeg = Jpeg::read(&filtered, COVER_PIXELS_MAX)?;
     if jpeg.has_stray_data() {
         warnings.push(WatermarkWarning::Loss(Loss::StrayData));
@@ -464,7 +464,7 @@ fn open_raster(
     options: CopyOptions,
     warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Raster, WatermarkError> {
-    let (metadata, losses) = source.metadata().filtered(options.metadata);
+    let (metadata, losses) = source.metadata().filtered(OutputKind::MarkedCopy, options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
     warnings.extend(losses.unique().map(WatermarkWarning::Loss));
     let format = options.lossy_format(&source, &metadata);

@@ -11,7 +11,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{luma, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy, OutputKind};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::PdqHash;
 
@@ -92,7 +92,9 @@ impl<'a> RobustCover<'a> {
             Source::Converted { conversion, .. } => conversion.add_metadata(&stego, policy),
             Source::Original { file, has_stray_data } => {
                 let (stego, mut losses) = match policy {
-                    MetadataPolicy::Auto => metadata::filter_jpeg(&stego, policy),
+                    MetadataPolicy::Auto => {
+                        metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy)
+                    }
                     MetadataPolicy::Keep | MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
                         crate::precover::keep_metadata(file, stego, policy)
                     }

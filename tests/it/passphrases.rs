@@ -195,6 +195,24 @@ fn an_empty_answer_generates_a_passphrase_that_only_the_terminal_shows() {
 }
 
 #[test]
+fn what_capacity_shows_fits_and_a_larger_secret_gets_no_passphrase() {
+    if !has_terminal() {
+        return;
+    }
+    let dir = Workspace::new();
+    let text = dir.ok("$CAPACITY cover.png");
+    let line = text.lines().find(|line| line.starts_with("at most")).unwrap();
+    let size: usize = line.split(' ').filter_map(|word| word.parse().ok()).next_back().unwrap();
+    for (bytes, fits) in [(size, true), (size + 1, false)] {
+        dir.write("noise", std::iter::repeat_with(rand::random).take(bytes).collect::<Vec<u8>>());
+        let script = "$EMBED noise --cover cover.png -p --force --out a.png";
+        let screen = on_terminal(&dir, script, &[("Passphrase: ", "\n")]);
+        assert_eq!(screen.contains("bytes embedded"), fits, "{screen}");
+        assert_eq!(screen.contains("shown only this once"), fits, "{screen}");
+    }
+}
+
+#[test]
 fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
     if !has_terminal() {
         return;

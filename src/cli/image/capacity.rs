@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
-use stegcluster_stego::{default_cover, default_method, robust_capacity, safe_capacity};
+use stegcluster_stego::{default_cover, robust_capacity, safe_capacity};
 use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity};
 
 use super::failure;
@@ -14,18 +14,20 @@ use crate::output;
 
 /// Show how much a cover image can hide
 ///
-/// Needs no server, and records nothing.
+/// A file of the size that is shown fits with or without a passphrase. Needs no server, and records
+/// nothing.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster capacity
-  stegcluster capacity photo.jpg --encrypted
+  stegcluster capacity photo.jpg --encrypted --json
   stegcluster capacity photo.jpg --robust
   stegcluster capacity *.jpg")]
 pub struct CapacityArgs {
     /// Cover images, or `-` for standard input [default: the default cover]
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
-    /// Show the capacity for a file that is encrypted with a passphrase
+    /// With --json, give the capacity for a file that is encrypted with a passphrase. The text always
+    /// does that
     #[arg(long)]
     encrypted: bool,
     /// Also test how much the cover holds with `embed --robust`; takes about a second
@@ -46,7 +48,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
         let bytes = cover.map(|cover| read_image(cover, DECODE_BYTES_MAX)).transpose()?;
         let image = bytes.as_deref().unwrap_or_else(|| default_cover());
-        let mut response = safe_capacity(image, None, None, args.encrypted)?;
+        let mut response = safe_capacity(image, None, None, args.encrypted || !args.json)?;
         if args.robust {
             response.robust = Some(robust_capacity(ImageFile::open(image)?)?);
         }
@@ -65,7 +67,8 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     Ok(failure::for_each(covers, args.json, |cover| print_capacity(Some(cover))))
 }
 
-/// Returns the sizes that a sender chooses between. They are those of the default methods.
+/// Returns the sizes that a sender chooses between. They are those of the default methods for a
+/// secret with a passphrase.
 fn summary(response: &CapacityResponse) -> String {
     let cover = &response.cover;
     let colours = if cover.channels == 1 { "grey" } else { "colour" };
@@ -77,15 +80,13 @@ fn summary(response: &CapacityResponse) -> String {
         cover.width,
         cover.height,
         safe_sizes(response),
-        sizes(response, default_method(response.encrypted), |row| row.capacity_bytes)
-            .as_deref()
-            .unwrap_or("nothing"),
+        sizes(response, |row| row.capacity_bytes).as_deref().unwrap_or("nothing"),
         robust_size(response.robust),
     )
 }
 
 fn safe_sizes(response: &CapacityResponse) -> String {
-    if let Some(sizes) = sizes(response, Method::Adaptive, |row| row.safe_bytes.unwrap_or(0)) {
+    if let Some(sizes) = sizes(response, |row| row.safe_bytes.unwrap_or(0)) {
         return format!("{sizes}, with a passphrase");
     }
     // Explain the method that a secret with a passphrase gets by default.
@@ -97,13 +98,9 @@ fn safe_sizes(response: &CapacityResponse) -> String {
 }
 
 /// Returns the `size` for each output format in which it is not 0, if there is such a format.
-fn sizes(
-    response: &CapacityResponse,
-    png_method: Method,
-    size: fn(&MethodCapacity) -> u64,
-) -> Option<String> {
+fn sizes(response: &CapacityResponse, size: fn(&MethodCapacity) -> u64) -> Option<String> {
     let mut parts = Vec::new();
-    for (method, format) in [(Method::Jpeg, "JPEG"), (png_method, "PNG")] {
+    for (method, format) in [(Method::Jpeg, "JPEG"), (Method::Adaptive, "PNG")] {
         if let Some(bytes @ 1..) = row(response, method).map(size) {
             parts.push(format!("{bytes} bytes as a {format}"));
         }

@@ -15,7 +15,7 @@ use stegcluster_types::{EmbedSummary, Metadata, Method, OutputFormat};
 use zeroize::Zeroizing;
 
 use super::failure;
-use super::passphrase::PassphraseArgs;
+use super::passphrase::{NewPassphrase, PassphraseArgs};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio};
 use crate::output::destination::Destination;
@@ -104,12 +104,15 @@ pub fn run(args: &EmbedArgs) -> Result<exit::Code> {
     let cover = args.cover.as_deref().map(read_cover).transpose()?;
     let secret = read_secret(&args.secret)?;
     let passphrase = source.map(|it| it.for_embedding(args.robust)).transpose()?;
-    let outcome = match embed(args, format, &secret, cover.as_deref(), passphrase.as_ref()) {
+    let key = passphrase.as_ref().map(NewPassphrase::get);
+    let outcome = match embed(args, format, &secret, cover.as_deref(), key) {
         Ok(outcome) => outcome,
         Err(error) => {
             return Ok(failure::report(&args.secret, args.cover.as_deref(), &error, args.json));
         }
     };
+    // Only now is it certain that the secret fits.
+    passphrase.as_ref().map_or(Ok(()), NewPassphrase::show_if_generated)?;
     out.write(&outcome.stego.file)?;
     print_result(args, &outcome.summary())?;
     Ok(exit::OK)

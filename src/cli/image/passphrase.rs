@@ -97,25 +97,50 @@ pub enum PassphraseSource<'a> {
     Prompt,
 }
 
+/// The passphrase of a new stego image.
+pub enum NewPassphrase {
+    /// The user has typed it, or has it in a file.
+    Known(Passphrase),
+    /// The user has not seen it yet.
+    Generated(Passphrase),
+}
+
+impl NewPassphrase {
+    pub fn get(&self) -> &Passphrase {
+        match self {
+            Self::Known(passphrase) | Self::Generated(passphrase) => passphrase,
+        }
+    }
+
+    /// Shows a generated passphrase, on the terminal only.
+    pub fn show_if_generated(&self) -> Result<()> {
+        let Self::Generated(passphrase) = self else { return Ok(()) };
+        let note = "The passphrase is shown only this once. Send it another way than the image:";
+        terminal()
+            .and_then(|mut terminal| write!(terminal, "{note}\n\n    {}\n\n", passphrase.as_str()))
+            .context("cannot show the passphrase")
+    }
+}
+
 impl PassphraseSource<'_> {
     /// Returns the passphrase for embedding.
     ///
     /// # Errors
     /// The passphrase cannot be read, is empty, or is too weak although the secret `is_robust`. Or
     /// the two answers differ.
-    pub fn for_embedding(self, is_robust: bool) -> Result<Passphrase> {
+    pub fn for_embedding(self, is_robust: bool) -> Result<NewPassphrase> {
         let check = |passphrase: &Passphrase| {
             if is_robust { passphrase.check_for_robust() } else { Ok(()) }
         };
         if let Self::File(file) = self {
             let passphrase = read_for_embedding(file)?;
             check(&passphrase).with_context(|| file.escaped())?;
-            return Ok(passphrase);
+            return Ok(NewPassphrase::Known(passphrase));
         }
         let line = read_line("An empty answer generates a passphrase.\nPassphrase: ")?;
         let line = line.context("the passphrase is empty")?;
         if line.is_empty() {
-            return generate();
+            return generate().map(NewPassphrase::Generated);
         }
         let passphrase = Passphrase::new(line.as_str().to_owned())?;
         anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
@@ -124,7 +149,7 @@ impl PassphraseSource<'_> {
         let repeated = ask("Repeat the passphrase: ")?;
         let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
         anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
-        Ok(passphrase)
+        Ok(NewPassphrase::Known(passphrase))
     }
 
     /// Returns the passphrase for extracting.
@@ -139,17 +164,11 @@ impl PassphraseSource<'_> {
     }
 }
 
-/// Generates a passphrase, and shows it on the terminal only.
 fn generate() -> Result<Passphrase> {
     let mut random = Zeroizing::new([0; _]);
     getrandom::fill(random.as_mut_slice())
         .map_err(|cause| anyhow!("cannot generate a passphrase: {cause}"))?;
-    let passphrase = Passphrase::generate(*random);
-    let note = "The passphrase is shown only this once. Send it another way than the image:";
-    terminal()
-        .and_then(|mut terminal| write!(terminal, "{note}\n\n    {}\n\n", passphrase.as_str()))
-        .context("cannot show the passphrase")?;
-    Ok(passphrase)
+    Ok(Passphrase::generate(*random))
 }
 
 /// Like [`read`], but warns if the receiver needs the file itself.

@@ -1,7 +1,7 @@
 //! Runs a command on many images: expands directories, shows progress, and goes on after a bad
 //! file. Begin with [`Batch::new`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
 
 use super::failure;
 use crate::exit;
-use crate::files::{EscapedPath as _, check_stdin, is_image, list};
+use crate::files::{EscapedPath as _, check_stdin, extension, is_image, list};
 use crate::{interrupt, output};
 
 /// A node gets as many images at once as this machine has cores, within these bounds. With two, it
@@ -22,6 +22,14 @@ use crate::{interrupt, output};
 /// little memory.
 const IMAGES_PER_SERVER_MIN: usize = 2;
 const IMAGES_PER_SERVER_MAX: usize = 8;
+
+/// The extensions of the RAW files of common cameras.
+const RAW_EXTENSIONS: [&str; 18] = [
+    "3fr", "arw", "cr2", "cr3", "crw", "dng", "fff", "gpr", "iiq", "nef", "nrw", "orf", "pef",
+    "raf", "raw", "rw2", "rwl", "srw",
+];
+/// The extensions of the photo that a camera writes beside a RAW file.
+const DEVELOPED_EXTENSIONS: [&str; 5] = ["heic", "heif", "hif", "jpeg", "jpg"];
 
 /// The images of one command.
 pub struct Batch {
@@ -129,6 +137,22 @@ impl Batch {
     /// Removes the images, without repeats, from which the caller makes the jobs for [`Self::run`].
     pub fn take_images(&mut self) -> Vec<BatchImage> {
         self.images.drain(..).unique_by(|image| image.path.clone()).collect()
+    }
+
+    /// Skips each RAW file whose JPEG or HEIF is in the batch. Cameras write both for one photo.
+    pub fn skip_raw_twins(&mut self) {
+        let has_extension = |path: &Path, list: &[&str]| list.contains(&extension(path).as_str());
+        let paths = self.images.iter().map(|image| &image.path);
+        let developed: BTreeSet<PathBuf> = paths
+            .filter(|path| has_extension(path, &DEVELOPED_EXTENSIONS))
+            .map(|path| path.with_extension(""))
+            .collect();
+        let is_twin = |BatchImage { path, .. }: &mut BatchImage| {
+            has_extension(path, &RAW_EXTENSIONS) && developed.contains(&path.with_extension(""))
+        };
+        for twin in self.images.extract_if(.., is_twin).collect_vec() {
+            self.skip(&twin.path, "it is the RAW file of the photo beside it");
+        }
     }
 
     fn add_directory(&mut self, root: &Path, dir: &Path, recursive: bool) {
@@ -318,6 +342,19 @@ mod tests {
         for_each_in_order(vec![0, 1, 2, 3], 2, work, |job| finished.push(job));
         assert_eq!(finished, [0, 1, 2, 3]);
         for_each_in_order(Vec::new(), 2, work, |_| panic!("there is no job"));
+    }
+
+    #[test]
+    fn raw_file_is_skipped_only_beside_its_photo() {
+        let names = ["a/1.CR3", "a/1.JPG", "a/2.nef", "b/2.jpg", "a/3.dng", "a/3.heic", "a/1.png"];
+        let mut batch = Batch::new(&names.map(PathBuf::from), false, false).unwrap();
+        batch.skip_raw_twins();
+        let kept = batch.take_images().into_iter().map(|image| image.path).collect_vec();
+        assert_eq!(
+            kept,
+            ["a/1.JPG", "a/2.nef", "b/2.jpg", "a/3.heic", "a/1.png"].map(PathBuf::from)
+        );
+        assert_eq!((batch.skipped, batch.code), (2, exit::OK));
     }
 
     #[test]

@@ -21,12 +21,13 @@ use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{ClusterUuid, RecordId, counted};
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
+use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::{Client, MarkRequest};
+use stegcluster_ops::client::{Client, ClientError, MarkRequest};
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
@@ -63,8 +64,9 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
 ///
-/// Copies keep colour profile, orientation, credit, caption, keywords and date. They lose all
-/// other metadata, such as unmarked previews, the GPS position and camera settings.
+/// Copies keep the colour profile, the credit, the caption, the keywords, the date, and the terms
+/// under which you send them, such as a licence or an embargo. They lose unmarked previews, the GPS
+/// position and camera settings. A RAW file is skipped if its JPEG is among the images.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal
@@ -201,6 +203,7 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
     let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
+    batch.skip_raw_twins();
     let MarkArgs { format, background, metadata, .. } = *args;
     let delivery = Delivery {
         recipients: &recipients,
@@ -450,7 +453,21 @@ impl Marker<'_> {
         let title = title.as_ref();
         let request =
             MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
-        let mut response = source.session.mark(&clock::uuid_v7().into(), &request)?.value;
+        let send = || source.session.mark(&clock::uuid_v7().into(), &request);
+        // If a response is lost, the request is repeated on another node. A node of another version
+        // may be unable to make the same bytes, so the copy then needs a new record.
+        let response = match send() {
+            Err(error)
+                if matches!(
+                    error.last,
+                    ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. }
+                ) =>
+            {
+                send()
+            }
+            response => response,
+        };
+        let mut response = response?.value;
         ensure!(
             response.media_type == source.media_type,
             "the node made {} instead of {}; choose one with --format",

@@ -1,5 +1,6 @@
 //! `stegcluster records`: reads the ledger.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +11,10 @@ use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
 use stegcluster_api::problem::Code;
-use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
+use stegcluster_api::record::{
+    Erasure, NameSearch, Occurrence, Parent, Recipient, Record, Title, Watermark, folded,
+};
+use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_platform::clock;
@@ -73,10 +77,11 @@ enum RecordsCommand {
 /// The filters, start position and read consistency of a scan.
 #[derive(Debug, Default, clap::Args)]
 struct ScanArgs {
-    /// Only the copies for this recipient; case is ignored
+    /// Only the copies for this recipient. Give the whole name; case is ignored
     #[arg(long = "for", value_name = "NAME")]
     recipient: Option<Recipient>,
-    /// Only the records of this file: an original, or an unchanged copy
+    /// Only the records of this file: an original, even with new keywords or a rating, or an
+    /// unchanged copy
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
     /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a
@@ -92,30 +97,56 @@ struct ScanArgs {
 }
 
 impl ScanArgs {
-    /// Returns the filter. Fails if the image cannot be read.
-    fn filter(&self) -> anyhow::Result<RecordFilter> {
-        let read = |path| files::read_image(path, DECODE_BYTES_MAX);
-        let image = self.image.as_deref().map(read).transpose()?;
-        let image = image.map(|bytes| Digest::sha256(&bytes));
-        Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })
+    fn consistency(&self) -> Consistency {
+        if self.stale { Consistency::Stale } else { Consistency::Linearizable }
     }
 
-    /// Returns a note if a scan has found no record, or if it could continue at `next`.
-    fn note(&self, count: usize, next: Option<RecordId>) -> Option<String> {
-        match (next, count, &self.image) {
-            (Some(next), ..) => {
-                Some(format!("there are more records; add --all, or continue with --after {next}"))
+    /// Returns the filters of which a record must match one. Fails if the image cannot be read.
+    fn filters(&self) -> anyhow::Result<Vec<RecordFilter>> {
+        let filter =
+            |image| RecordFilter { recipient: self.recipient.clone(), image, since: self.since };
+        let Some(path) = &self.image else { return Ok(vec![filter(None)]) };
+        let file = files::read_image(path, DECODE_BYTES_MAX)?;
+        // Only marked copies have the pixel digest of their original.
+        let pixel_digest = ImageFile::open(&file).and_then(ImageFile::pixel_digest).ok();
+        let digests = [Digest::sha256(&file)].into_iter().chain(pixel_digest);
+        Ok(digests.map(|digest| filter(Some(digest))).collect())
+    }
+}
+
+/// How a listing has ended.
+enum ListingEnd {
+    Complete,
+    /// It could continue after this record.
+    Limit(RecordId),
+    NoMatch,
+    /// No record is for the recipient, but some are for these similar names.
+    SimilarNames(Vec<Recipient>),
+}
+
+impl ListingEnd {
+    fn note(&self, scan: &ScanArgs) -> Option<String> {
+        Some(match self {
+            Self::Complete => return None,
+            Self::Limit(next) => {
+                format!("there are more records; add --all, or continue with --after {next}")
             }
-            (None, 0, Some(_)) => Some(NO_EXACT_MATCH.to_owned()),
-            (None, 0, None) => Some("no record matches".to_owned()),
-            (None, ..) => None,
-        }
+            Self::NoMatch if scan.image.is_some() => NO_SUCH_IMAGE.to_owned(),
+            Self::NoMatch => "no record matches".to_owned(),
+            Self::SimilarNames(names) => {
+                let names = names.iter().map(|name| format!("\"{name}\"")).join(", ");
+                format!("no record matches; --for needs the whole name. These are similar: {names}")
+            }
+        })
     }
 }
 
 /// The note for an `--image` without records.
-const NO_EXACT_MATCH: &str = "no record matches; --image finds only an unchanged file, and even a \
-                              rating is a change. Use --for, or try `stegcluster trace` for a copy";
+const NO_SUCH_IMAGE: &str = "no record matches; --image finds an original only while it has the same \
+    pixels, and a copy only while it is unchanged. Use --for, or try `stegcluster trace` for a copy";
+/// A search for similar names ends with this many names, or after this many requests.
+const SIMILAR_NAMES_MAX: usize = 10;
+const SIMILAR_NAME_REQUESTS_MAX: usize = 50;
 
 /// Lists or shows records, or erases a name.
 ///
@@ -166,30 +197,120 @@ fn get(client: &Client, id: &RecordId, stale: bool) -> anyhow::Result<RecordView
 /// Prints a table of up to `limit` records, and a note if there are more or none.
 fn print_table(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
     let mut rows = Vec::new();
-    let next = for_each_page(client, scan, &scan.filter()?, limit, |page| {
+    let end = list(client, scan, limit, |page| {
         rows.extend(page.iter().map(row));
         Ok(())
     })?;
     output::print(&table(&rows));
-    scan.note(rows.len(), next).inspect(|note| output::eprint(note));
+    end.note(scan).inspect(|note| output::eprint(note));
     Ok(())
 }
 
 /// Prints up to `limit` records as lines of JSON, page by page.
 fn print_lines(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
-    let mut count = 0;
-    let result = for_each_page(client, scan, &scan.filter()?, limit, |page| {
-        count += page.len();
+    let result = list(client, scan, limit, |page| {
         let lines: String = page.iter().map(json_line).try_collect()?;
         anyhow::ensure!(output::try_print(&lines), OutputEnded);
         Ok(())
     });
     match result {
-        Ok(next) => drop(scan.note(count, next).inspect(|note| output::progress(note))),
+        Ok(end) => drop(end.note(scan).inspect(|note| output::progress(note))),
         Err(error) if error.is::<OutputEnded>() => {}
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+/// Passes up to `limit` records that match `scan` to `sink`, the newest first.
+fn list(
+    client: &Client,
+    scan: &ScanArgs,
+    limit: usize,
+    mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
+) -> anyhow::Result<ListingEnd> {
+    let filters = scan.filters()?;
+    let mut count = 0;
+    let mut counting_sink = |page: Vec<RecordView>| {
+        count += page.len();
+        sink(page)
+    };
+    let next = match &filters[..] {
+        [filter] => for_each_page(client, scan, filter, limit, counting_sink)?,
+        filters => {
+            let (records, next) = merge(client, scan, filters, limit)?;
+            counting_sink(records)?;
+            next
+        }
+    };
+    if let Some(next) = next {
+        return Ok(ListingEnd::Limit(next));
+    }
+    if count > 0 {
+        return Ok(ListingEnd::Complete);
+    }
+    let names = similar_names(client, scan, &filters)?;
+    Ok(if names.is_empty() { ListingEnd::NoMatch } else { ListingEnd::SimilarNames(names) })
+}
+
+/// Returns the newest `limit` records that match one of `filters`, and the cursor for the rest.
+fn merge(
+    client: &Client,
+    scan: &ScanArgs,
+    filters: &[RecordFilter],
+    limit: usize,
+) -> anyhow::Result<(Vec<RecordView>, Option<RecordId>)> {
+    let mut oldest_first = BTreeMap::new();
+    let mut has_more = false;
+    for filter in filters {
+        let next = for_each_page(client, scan, filter, limit, |page| {
+            for view in page {
+                oldest_first.insert((view.record.time_ms, view.record.id.clone()), view);
+            }
+            Ok(())
+        })?;
+        has_more |= next.is_some();
+    }
+    has_more |= oldest_first.len() > limit;
+    let records = oldest_first.into_values().rev().take(limit).collect_vec();
+    let next = if has_more { records.last().map(|view| view.record.id.clone()) } else { None };
+    Ok((records, next))
+}
+
+/// Returns the recipients whose names contain or resemble that of `--for`, among the records that
+/// match the rest of `filters`.
+fn similar_names(
+    client: &Client,
+    scan: &ScanArgs,
+    filters: &[RecordFilter],
+) -> anyhow::Result<Vec<Recipient>> {
+    let Some(wanted) = &scan.recipient else { return Ok(Vec::new()) };
+    let search = NameSearch::new(wanted);
+    let part = folded(wanted.as_str());
+    let is_similar = |name: &Recipient| {
+        let has_part = folded(name.as_str()).contains(&part);
+        name != wanted && (has_part || search.find_in(name.as_str()) != Occurrence::Absent)
+    };
+    let mut names = Vec::new();
+    for filter in filters {
+        let filter = RecordFilter { recipient: None, ..filter.clone() };
+        let mut after = None;
+        for _ in 0..SIMILAR_NAME_REQUESTS_MAX {
+            let page =
+                client.search(&filter, wanted.as_str(), after.as_ref(), scan.consistency())?.value;
+            // The node also finds titles.
+            let found = page.records.into_iter().filter_map(|view| view.record.mark?.recipient);
+            for name in found.filter(is_similar) {
+                if !names.contains(&name) && names.len() < SIMILAR_NAMES_MAX {
+                    names.push(name);
+                }
+            }
+            after = page.next;
+            if after.is_none() || names.len() == SIMILAR_NAMES_MAX {
+                break;
+            }
+        }
+    }
+    Ok(names)
 }
 
 /// Ends a listing that nobody gets any more. `destination` knows whether that is a failure.
@@ -206,12 +327,11 @@ fn for_each_page(
     limit: usize,
     mut sink: impl FnMut(Vec<RecordView>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Option<RecordId>> {
-    let consistency = if scan.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut after = scan.after.clone();
     let mut count = 0;
     loop {
         let size = (limit - count).min(RECORDS_PAGE_MAX);
-        let response = client.records(filter, after.as_ref(), size, consistency)?;
+        let response = client.records(filter, after.as_ref(), size, scan.consistency())?;
         let server = client.servers().nth(response.server_index);
         let page = response.value;
         count += page.records.len();

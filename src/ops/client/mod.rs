@@ -49,6 +49,8 @@ use stegcluster_api::codec::{
 };
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
+use stegcluster_api::limits::RECORDS_PAGE_MAX;
+use stegcluster_api::percent_encode;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
@@ -340,6 +342,19 @@ impl Client {
         consistency: Consistency,
     ) -> RetryResult<RecordsResponse> {
         self.send(&page(filter, after, limit, consistency), RawResponse::json)
+    }
+
+    /// Like [`Client::records`], for the records in which a node finds `text`, for example as a part
+    /// of the recipient or the title. Even an empty page may have a successor.
+    pub fn search(
+        &self,
+        filter: &RecordFilter,
+        text: &str,
+        after: Option<&RecordId>,
+        consistency: Consistency,
+    ) -> RetryResult<RecordsResponse> {
+        let path = page(filter, after, RECORDS_PAGE_MAX, consistency).path;
+        self.send(&RawRequest::get(format!("{path}&q={}", percent_encode(text))), RawResponse::json)
     }
 
     /// Returns true if `server` says that this client may not read its records.

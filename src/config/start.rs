@@ -313,7 +313,7 @@ mod tests {
 
         fn user(&self) -> UserDirs {
             let [nodes, state] = ["stegcluster", "state"].map(|it| Some(self.path(it)));
-            UserDirs { nodes, state, is_sudo: false }
+            UserDirs { nodes, state, ..UserDirs::default() }
         }
 
         /// Leaves the files of a node that has run with `settings`.

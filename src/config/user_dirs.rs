@@ -36,6 +36,8 @@ pub struct UserDirs {
     pub nodes: Option<PathBuf>,
     /// The directory with a [`LocalNode`] for each node that has run here.
     pub state: Option<PathBuf>,
+    /// The directory for files that may be deleted at any time.
+    pub cache: Option<PathBuf>,
     /// True under `sudo`, where these are the directories of root, and not of the person who typed.
     pub is_sudo: bool,
 }
@@ -53,6 +55,7 @@ impl UserDirs {
         Self {
             nodes: base("XDG_DATA_HOME", ".local/share").map(|it| it.join(USER_NODES_PARENT)),
             state: base("XDG_STATE_HOME", ".local/state").map(|it| it.join("stegcluster")),
+            cache: base("XDG_CACHE_HOME", ".cache").map(|it| it.join("stegcluster")),
             is_sudo: variable("SUDO_USER").is_some(),
         }
     }
@@ -182,8 +185,12 @@ mod tests {
     fn directory_that_was_set_aside_is_listed_until_it_is_deleted() {
         let home = tempfile::tempdir().unwrap();
         let path = |name| home.path().join(name);
-        let user =
-            UserDirs { nodes: Some(path("nodes")), state: Some(path("state")), is_sudo: false };
+        let user = UserDirs {
+            nodes: Some(path("nodes")),
+            state: Some(path("state")),
+            cache: None,
+            is_sudo: false,
+        };
         let dirs = ["data/n1.old-1", "nodes/node-n2.old-1", "nodes/node"].map(path);
         dirs.iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
         user.remember_set_aside(&dirs[0]).unwrap();

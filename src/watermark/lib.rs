@@ -86,7 +86,7 @@ pub use trace::accuse::{CopyScore, Outcome, Scores};
 pub use trace::finding::{Findings, Geometry, LocatedImage, SearchLimit, Stray};
 pub use trace::index::{CopyIndex, ParentCopy, RecordedCopy, SimilarImage};
 pub use trace::memory_index::MemoryIndex;
-pub use trace::ranking::{CoarseFeatures, Ranking};
+pub use trace::ranking::{CoarseFeatures, Ranking, Resemblance};
 pub use trace::search::{Effort, Query, trace};
 pub use verify::original::Original;
 pub use verify::thumbnail::Thumbnail;

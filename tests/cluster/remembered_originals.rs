@@ -2,7 +2,7 @@
 //! it may.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -45,6 +45,10 @@ impl Sender {
         self.path(".local/state/stegcluster/originals/list")
     }
 
+    fn cache_entries(&self) -> usize {
+        self.path(".cache/stegcluster/originals").read_dir().map_or(0, Iterator::count)
+    }
+
     /// Runs a command in the home directory, asserts its exit code, and returns its output.
     #[track_caller]
     fn run(&self, port: u16, line: &str, code: i32) -> String {
@@ -59,11 +63,19 @@ impl Sender {
     /// Asserts that `leak` names anna, with this original, or else blind.
     #[track_caller]
     fn assert_traced(&self, port: u16, leak: &str, original: Option<&str>) {
+        let text = self.traced(port, leak, original);
+        assert!(!text.contains("stegcluster:"), "{text}");
+    }
+
+    /// Like [`Self::assert_traced`], but allows warnings, and returns the output.
+    #[track_caller]
+    fn traced(&self, port: u16, leak: &str, original: Option<&str>) -> String {
         let text = self.run(port, &format!("trace {leak}"), 0);
         let used = text.lines().find_map(|line| line.strip_prefix("  original: "));
         assert_eq!(used.map(PathBuf::from), original.map(|name| self.path(name)), "{text}");
         assert_eq!(text.contains(ASKS_FOR_ORIGINAL), original.is_none(), "{text}");
-        assert!(text.contains("made for anna") && !text.contains("stegcluster:"), "{text}");
+        assert!(text.contains("made for anna"), "{text}");
+        text
     }
 }
 
@@ -94,7 +106,7 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
     poster.save_with_format(sender.path("poster.bmp"), ImageFormat::Bmp).unwrap();
     sender.assert_traced(port, "poster.bmp", Some("photo.png"));
 
-    // Newer files push the original beyond the search's limit. A clear leak still finds it.
+    // The search goes on behind many newer files.
     let digest = "0".repeat(64);
     let newer = (0..600).map(|number| {
         let path = sender.path(&number.to_string());
@@ -103,12 +115,19 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
     });
     let list = newer.collect::<String>() + &fs::read_to_string(sender.list()).unwrap();
     fs::write(sender.list(), list).unwrap();
-    let text = sender.run(port, "trace poster.bmp", 3);
-    assert!(
-        text.contains("did not try 101 of the 601") && text.contains(ASKS_FOR_ORIGINAL),
-        "{text}"
-    );
+    sender.assert_traced(port, "poster.bmp", Some("photo.png"));
     sender.assert_traced(port, "leak.png", Some("photo.png"));
+    assert_eq!(sender.cache_entries(), 1);
+
+    sender.run(port, "trace poster.bmp --blind", 3);
+    let text = sender.traced(port, "leak.png --blind", None);
+    assert!(text.contains("the check for forgeries was skipped"), "{text}");
+
+    // The cache proposes the file, but it has other pixels now.
+    fs::write(sender.path("photo.png"), OTHER_PHOTO).unwrap();
+    sender.run(port, "trace poster.bmp", 3);
+    sender.run(port, "records forget --yes --for photo", 0);
+    assert_eq!(sender.cache_entries(), 0);
 }
 
 #[test]
@@ -123,9 +142,15 @@ fn original_counts_only_while_it_has_its_place_and_its_pixels() {
     assert_eq!(report.matches("data:image/jpeg").count(), 1, "only the leak is in the report");
 
     fs::write(&photo, OTHER_PHOTO).unwrap();
-    sender.assert_traced(port, "leak.png", None);
+    let path = photo.display();
+    let changed = format!("the original {path} was changed");
+    assert!(sender.traced(port, "leak.png", None).contains(&changed));
+    sender.run(port, "mark photo.png --for bob", 0);
+    assert!(sender.traced(port, "leak.png", None).contains(&changed));
     fs::remove_file(&photo).unwrap();
-    sender.assert_traced(port, "leak.png", None);
+    let text = sender.traced(port, "leak.png --report leak.html --force", None);
+    assert!(text.contains(&format!("no longer at {path}")), "{text}");
+    assert!(!fs::read_to_string(sender.path("leak.html")).unwrap().contains(&path.to_string()));
 
     // A repeated `mark` makes no copy, but learns the new place.
     fs::create_dir(sender.path("for Tom")).unwrap();
@@ -138,7 +163,72 @@ fn original_counts_only_while_it_has_its_place_and_its_pixels() {
     let text = sender.run(port, "records forget --yes --for tom", 0);
     assert!(text.contains("dropped 1 path") && text.contains("other senders remain"), "{text}");
     assert!(!fs::read_to_string(sender.list()).unwrap().contains("Tom"));
-    sender.assert_traced(port, "leak.png", None);
+    assert!(!sender.traced(port, "leak.png", None).contains("Tom"));
+}
+
+#[test]
+fn records_are_found_by_an_original_with_new_metadata_and_by_a_part_of_a_name() {
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    let photo = image::open(sender.path("photo.png")).unwrap();
+    photo.save_with_format(sender.path("rated.bmp"), ImageFormat::Bmp).unwrap();
+    sender.run(port, "mark rated.bmp --for Ida-Berg --title tom.jpg", 0);
+    for image in ["photo.png", "rated.bmp"] {
+        let text = sender.run(port, &format!("records list --image {image}"), 0);
+        assert_eq!(["Ida-Berg", "anna"].map(|name| text.matches(name).count()), [1, 1], "{text}");
+        let first = sender.run(port, &format!("records list --image {image} --limit 1"), 0);
+        assert!(first.contains("Ida-Berg") && !first.contains("anna"), "{first}");
+        let cursor = first.split_whitespace().last().unwrap();
+        let rest = sender.run(port, &format!("records list --image {image} --after {cursor}"), 0);
+        assert!(rest.contains("anna") && !rest.contains("Ida-Berg"), "{rest}");
+    }
+    let text = sender.run(port, "records list --for berg", 0);
+    assert!(text.ends_with("These are similar: \"Ida-Berg\"\n"), "{text}");
+    assert!(sender.run(port, "records list --for tom", 0).ends_with("no record matches\n"));
+}
+
+#[test]
+fn copy_gets_a_new_record_if_a_node_cannot_repeat_the_first() {
+    const CONFLICT: &str = r#"{"error":"other bytes","code":"idempotency_conflict"}"#;
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy_port = listener.local_addr().unwrap().port();
+    let node = cluster.nodes[0].client.clone();
+    let keys = Arc::<Mutex<Vec<String>>>::default();
+    let seen = Arc::clone(&keys);
+    // This proxy rejects the first `mark`, and passes all other requests on.
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut reader = BufReader::new(client.try_clone().unwrap());
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let header = |name| head.iter().find_map(|line| line.strip_prefix(name));
+            let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else { continue };
+            let mut body = vec![0; header("content-length: ").map_or(0, |it| it.parse().unwrap())];
+            reader.read_exact(&mut body).unwrap();
+            let (status, response) = match header("idempotency-key: ") {
+                None => node.get(path).map(|it| (it.status, it.body)).unwrap(),
+                Some(key) => {
+                    seen.lock().unwrap().push(key.to_owned());
+                    let kind = header("content-type: ").unwrap();
+                    let headers = [("content-type", kind), ("idempotency-key", key)];
+                    match seen.lock().unwrap().len() {
+                        1 => (409, CONFLICT.into()),
+                        _ => {
+                            node.post(path, &headers, &body).map(|it| (it.status, it.body)).unwrap()
+                        }
+                    }
+                }
+            };
+            let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n");
+            let _ = client.write_all(&[head.as_bytes(), &response].concat());
+        }
+    });
+    sender.run(proxy_port, "mark photo.png --for bob", 0);
+    let [first, second] = &keys.lock().unwrap().clone()[..] else { panic!("{keys:?}") };
+    let text = sender.run(port, "records list --image photo.bob.png --json", 0);
+    assert!(text.contains(second) && !text.contains(first), "{text}");
 }
 
 /// Starts a TCP proxy for `port`. Returns its own port, and all that clients have sent through it.

@@ -132,7 +132,7 @@ impl Home {
             flags.assignment(&setting.replace("~/", self.path("").to_str().unwrap())).unwrap();
         }
         let [nodes, state] = ["stegcluster", "state"].map(|name| Some(self.path(name)));
-        let user_dirs = UserDirs { nodes, state, is_sudo: false };
+        let user_dirs = UserDirs { nodes, state, ..UserDirs::default() };
         let layers = Layers { flags, user_dirs, ..Layers::default() };
         let resolved = resolve(&layers).map_err(|error| error.to_string())?;
         resolved.check_start().map_err(|error| error.to_string())?;

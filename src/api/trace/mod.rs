@@ -100,6 +100,13 @@ impl TraceResponse {
         let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
         recorded.chain(self.images.iter().map(|image| image.original_sha256))
     }
+
+    /// Returns the records that are named, and those whose watermark gave a lead.
+    pub fn watermarked_copies(&self) -> impl Iterator<Item = &crate::record::Record> {
+        let leads = self.leads.iter().filter(|lead| lead.mark.is_some());
+        let views = self.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
+        views.map(|view| &view.record)
+    }
 }
 
 /// What a trace found out about one image in the traced file.

@@ -6,6 +6,7 @@ pub mod capacity;
 pub mod embed;
 pub mod extract;
 pub mod failure;
+pub mod feature_cache;
 pub mod mark;
 pub mod original_list;
 pub mod passphrase;

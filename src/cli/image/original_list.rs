@@ -5,6 +5,7 @@
 //! Each entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path
 //! contains.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
@@ -19,12 +20,13 @@ use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_types::Digest;
 
+use super::feature_cache::FeatureCache;
 use crate::files::{EscapedPath as _, ReadError, parent_dir};
 use crate::output::destination::Destination;
 
 /// The list's path in the state directory.
 const LIST_FILE: &str = "originals/list";
-const PRIVATE_DIR_MODE: u32 = 0o700;
+pub(super) const PRIVATE_DIR_MODE: u32 = 0o700;
 
 /// Where a file was when copies were marked from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +80,8 @@ pub struct ForgottenPaths {
     pub similar: Vec<PathBuf>,
 }
 
-/// The list of one user. It has each path once, the newest first.
+/// The list of one user. It has the newest entries first. A file that was edited and marked again
+/// has an entry for each version, so that `trace` can say what has become of the earlier one.
 pub struct OriginalList {
     file: PathBuf,
 }
@@ -114,14 +117,15 @@ impl OriginalList {
     pub fn add(&self, marked: Vec<ListedOriginal>) -> Result<()> {
         let _lock = self.lock()?;
         let all = marked.into_iter().rev().chain(self.read()?);
-        self.write(&all.unique_by(|entry| entry.path.clone()).collect_vec())
+        self.write(&all.unique_by(|entry| (entry.path.clone(), entry.pixel_digest)).collect_vec())
     }
 
-    /// Removes each path that has `name` as whole words, by the rule for titles.
+    /// Removes each path that has `name` as whole words, by the rule for titles. If there is one,
+    /// `cache` keeps only the entries of the other listed images.
     ///
     /// # Errors
-    /// The list cannot be read or written.
-    pub fn forget(&self, name: &Recipient) -> Result<ForgottenPaths> {
+    /// The list or the cache cannot be read or written.
+    pub fn forget(&self, name: &Recipient, cache: &FeatureCache) -> Result<ForgottenPaths> {
         let mut forgotten = ForgottenPaths::default();
         if self.read()?.is_empty() {
             return Ok(forgotten);
@@ -129,18 +133,26 @@ impl OriginalList {
         let _lock = self.lock()?;
         let search = NameSearch::new(name);
         let mut kept = Vec::new();
+        let mut dropped = Vec::new();
         for entry in self.read()? {
             match search.find_in(&entry.path.to_string_lossy()) {
-                Occurrence::Certain => {
-                    forgotten.dropped += 1;
-                    continue;
+                Occurrence::Certain => dropped.push(entry),
+                Occurrence::Possible => {
+                    forgotten.similar.push(entry.path.clone());
+                    kept.push(entry);
                 }
-                Occurrence::Possible => forgotten.similar.push(entry.path.clone()),
-                Occurrence::Absent => {}
+                Occurrence::Absent => kept.push(entry),
             }
-            kept.push(entry);
+        }
+        if !dropped.is_empty() {
+            // The cache comes first: after an error, a repeated erasure still finds the paths.
+            let digests = |entries: &[ListedOriginal]| -> BTreeSet<Digest> {
+                entries.iter().map(|entry| entry.pixel_digest).collect()
+            };
+            cache.retain(&(&digests(&kept) - &digests(&dropped)))?;
         }
         self.write(&kept)?;
+        forgotten.dropped = dropped.iter().unique_by(|entry| &entry.path).count();
         Ok(forgotten)
     }
 
@@ -221,11 +233,14 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let list = OriginalList::in_dir(state.path());
         let name = "Ida".parse().unwrap();
-        assert_eq!(list.forget(&name).unwrap(), ForgottenPaths::default());
+        assert_eq!(
+            list.forget(&name, &FeatureCache::in_dir(None)).unwrap(),
+            ForgottenPaths::default()
+        );
         let paths = ["/for IDA/1.jpg", "/shoot/ida_2.jpg", "/holidays/1.jpg", "/shoot/3.jpg"];
         list.add(paths.map(|path| entry(path.as_bytes(), b"")).into()).unwrap();
         let forgotten = ForgottenPaths { dropped: 2, similar: vec![paths[2].into()] };
-        assert_eq!(list.forget(&name).unwrap(), forgotten);
+        assert_eq!(list.forget(&name, &FeatureCache::in_dir(None)).unwrap(), forgotten);
         assert_eq!(list.read().unwrap().len(), 2);
     }
 }

@@ -10,6 +10,7 @@ use stegcluster_api::record::Recipient;
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::image::feature_cache::FeatureCache;
 use crate::image::original_list::{ForgottenPaths, OriginalList};
 use crate::output;
 
@@ -20,7 +21,7 @@ use crate::output;
 /// longer have the name. Earlier backups keep it. Run this on the host of a member.
 ///
 /// It also drops the paths with that name from your list of originals, which `mark` keeps on this
-/// machine. The lists of other senders remain.
+/// machine, and those images from the cache of `trace`. The lists of other senders remain.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster records list --for anna
@@ -60,7 +61,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
         output::print(&render(&response));
     }
     let paths = match OriginalList::of_this_user() {
-        Some(list) => list.forget(&request.recipient),
+        Some(list) => list.forget(&request.recipient, &FeatureCache::of_this_user()),
         None => Ok(ForgottenPaths::default()),
     };
     match &paths {

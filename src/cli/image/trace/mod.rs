@@ -22,6 +22,7 @@ use stegcluster_ops::client::{Client, Servers};
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, Summary, summary};
+use stegcluster_types::Warning;
 
 use self::originals::{ONLY_RANKED, ORIGINALS_RANKED, Originals, Traced};
 use self::remembered::Remembered;
@@ -38,9 +39,10 @@ use crate::output::destination::Destination;
 /// Locates marked images in the file, and scores all their copies. Names every recipient whose
 /// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
 ///
-/// With the original, it traces much smaller, photographed or attacked leaks. It finds the
-/// originals that you have marked on this machine, and sends them only to your own node. For
-/// any other original, or for any other node, pass --original.
+/// With the original, it traces much smaller, photographed or attacked leaks. It searches all
+/// originals that `stegcluster mark` has marked on this machine, and sends the likely ones to your
+/// own node. For an image that was marked in the dashboard, or for another node, pass --original.
+/// The first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a search.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -49,6 +51,7 @@ use crate::output::destination::Destination;
   stegcluster trace leaked.png
   stegcluster trace leaked.png --original photo.jpg --report leak.html
   stegcluster trace --recursive downloads/ --original photos/
+  stegcluster trace --blind --json downloads/
   stegcluster trace --json - < leaked.png")]
 pub struct TraceArgs {
     #[command(flatten)]
@@ -64,6 +67,12 @@ pub struct TraceArgs {
     /// marked on this machine]
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
+    /// Use no original, not even one that you have marked on this machine
+    ///
+    /// This is much faster if you look at many foreign images. But it misses weak leaks, and it
+    /// skips the check for forgeries. Trace again without this flag before you accuse anybody.
+    #[arg(long, conflicts_with = "originals")]
+    blind: bool,
     /// Also search subdirectories, for images and for originals
     #[arg(long, short)]
     recursive: bool,
@@ -84,10 +93,17 @@ pub struct TraceArgs {
     json: bool,
 }
 
+/// The code and the message of the warning for `--blind`.
+const BLIND: &str = "blind";
+const FORGERY_CHECK_SKIPPED: &str = "no original was used, so the check for forgeries was skipped. \
+    Before you accuse anybody, trace again without --blind";
+
 /// Where the originals come from.
 enum OriginalSource {
     Named(Originals),
     Remembered(Box<Remembered>),
+    /// The user wants no original.
+    Blind,
     /// This user has no list of originals, or no node may get them.
     None,
 }
@@ -115,7 +131,9 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     let servers = watermark_servers(&cluster)?;
     let client = watermark_client(servers.clone());
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let source = if args.originals.is_empty() {
+    let source = if args.blind {
+        OriginalSource::Blind
+    } else if args.originals.is_empty() {
         OriginalSource::of_this_machine(&cluster, &servers, consistency)
     } else {
         OriginalSource::Named(Originals::find(
@@ -145,12 +163,12 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         } else {
             text(path, &traced, &summary)
         });
-        for warning in &response.warnings {
-            // A batch says this only once.
-            if warning.code == ORIGINALS_RANKED {
-                has_left_out_originals.store(true, Ordering::Relaxed);
-            } else {
-                messages.warn(path, &advice::warning_text(warning));
+        for warning in response.warnings.iter().chain(&traced.private_warnings) {
+            // A batch gives the first two of these only once, at its end.
+            match &*warning.code {
+                ORIGINALS_RANKED => has_left_out_originals.store(true, Ordering::Relaxed),
+                BLIND => {}
+                _ => messages.warn(path, &advice::warning_text(warning)),
             }
         }
         if let Some(target) = &report {
@@ -181,6 +199,9 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     if has_left_out_originals.into_inner() {
         output::error(&format!("--original: {ONLY_RANKED}"));
     }
+    if args.blind && !results.is_empty() {
+        output::error(&format!("--blind: {FORGERY_CHECK_SKIPPED}"));
+    }
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
     Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
 }
@@ -210,7 +231,7 @@ impl OriginalSource {
     fn named(&self) -> Option<&Originals> {
         match self {
             Self::Named(originals) => Some(originals),
-            Self::Remembered(_) | Self::None => None,
+            Self::Remembered(_) | Self::Blind | Self::None => None,
         }
     }
 
@@ -224,13 +245,20 @@ impl OriginalSource {
         match self {
             Self::Named(originals) => originals.trace(image, send),
             Self::None => Ok(Traced::blind(send(&[])?)),
+            Self::Blind => {
+                let mut response = send(&[])?;
+                response.warnings.push(Warning::new(BLIND, FORGERY_CHECK_SKIPPED));
+                Ok(Traced::blind(response))
+            }
             Self::Remembered(remembered) => remembered.refine(image, &send(&[])?),
         }
     }
 }
 
 /// Returns the result for the image at `path`, as a line of JSON.
-fn json(path: &Path, Traced { response, used }: &Traced) -> Result<String> {
+fn json(path: &Path, Traced { response, used, private_warnings }: &Traced) -> Result<String> {
+    let warnings = [&response.warnings[..], private_warnings].concat();
+    let response = &TraceResponse { warnings, ..response.clone() };
     let originals = used.iter().map(|original| original.path.to_string_lossy()).collect();
     output::json_line(Some(path), None, &TraceOutput { response, originals })
 }

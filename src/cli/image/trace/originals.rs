@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
@@ -16,15 +15,17 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{
     FILES_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX, TRACE_ORIGINALS_UNRANKED_MAX,
 };
+use stegcluster_api::record::Record;
 use stegcluster_api::trace::{ORIGINAL_ADVICE, TraceResponse};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_ops::client::Client;
 use stegcluster_types::{Digest, Warning};
-use stegcluster_watermark::{CoarseFeatures, Ranking, SuspectImage};
+use stegcluster_watermark::{Ranking, Resemblance, SuspectImage};
 
 use crate::files::{self, EscapedPath as _, TooLarge};
 use crate::image::batch::{for_each_in_order, images_at_once};
+use crate::image::feature_cache::FeatureCache;
 use crate::output;
 
 const LOOKING_UP: &str = "looking up the originals";
@@ -43,6 +44,7 @@ pub struct Originals {
     files: Vec<Original>,
     /// True if the user has named a directory.
     has_directory: bool,
+    cache: FeatureCache,
 }
 
 /// A file from whose pixels copies were marked.
@@ -52,9 +54,9 @@ pub struct Original {
     /// The SHA-256 that this image had whenever it was marked. A change of its metadata gives it
     /// another.
     marked_as: BTreeSet<Digest>,
+    /// The SHA-256 that the file has now.
+    sha256: Digest,
     bytes: u64,
-    /// They are computed when the first image needs them.
-    features: OnceLock<Result<CoarseFeatures>>,
 }
 
 /// The result for one image.
@@ -62,12 +64,14 @@ pub struct Traced<'a> {
     pub response: TraceResponse,
     /// The originals that the node has compared with the image.
     pub used: Vec<&'a Original>,
+    /// Warnings with paths of this machine. A report leaves them out, because it may be passed on.
+    pub private_warnings: Vec<Warning>,
 }
 
 impl Traced<'_> {
     /// Returns the result of a request without originals.
     pub fn blind(response: TraceResponse) -> Self {
-        Self { response, used: Vec::new() }
+        Self { response, used: Vec::new(), private_warnings: Vec::new() }
     }
 }
 
@@ -140,7 +144,7 @@ impl Originals {
             ));
         }
         let files = known.into_iter().unique_by(|original| original.marked_as.clone()).collect();
-        Ok(Self { files, has_directory })
+        Ok(Self { files, has_directory, cache: FeatureCache::of_this_user() })
     }
 
     /// Returns true if only the likely originals are searched.
@@ -197,8 +201,11 @@ impl Originals {
         if was_decoded && (likely.is_empty() || !blind.explained) {
             let ranking = ranking_for(image)?;
             let originals = output::with_progress("ranking the originals", usable.into_iter());
-            let scores = score_all(originals, |it| Ok((it, ranking.score(it.features()?))))?;
-            likely.extend(Ranking::likeliest(scores, guesses(&blind)));
+            let compared = compare_all(originals, |it| Ok((it, self.compare(&ranking, it)?)))?;
+            let ordered = Ranking::order(compared).into_iter().enumerate();
+            let guesses = guesses(&blind);
+            let chosen = ordered.take_while(|(place, (_, it))| it.is_likely() || *place < guesses);
+            likely.extend(chosen.map(|(_, (original, _))| original));
         }
         let has_left_out = likely.len() < usable_count;
         let mut traced = if likely.is_empty() {
@@ -211,6 +218,12 @@ impl Originals {
         }
         Ok(traced)
     }
+
+    fn compare(&self, ranking: &Ranking, original: &Original) -> Result<Resemblance> {
+        let Original { path, sha256, pixel_digest, .. } = original;
+        let features = self.cache.get_or_compute(path, *sha256, *pixel_digest);
+        Ok(ranking.compare(&features.with_context(|| format!("--original {}", path.escaped()))?))
+    }
 }
 
 /// Decodes and analyses `image`.
@@ -221,17 +234,17 @@ pub fn ranking_for(image: &[u8]) -> Result<Ranking> {
     Ok(Ranking::new(&SuspectImage::without_colours(ImageFile::open(image)?)?))
 }
 
-/// Calls `score` for each of `originals`, on several cores. Returns the results in their order.
+/// Calls `compare` for each of `originals`, on several cores. Returns the results in their order.
 ///
 /// # Errors
-/// The first error of `score`.
-pub fn score_all<Item: Send, Score: Send>(
+/// The first error of `compare`.
+pub fn compare_all<Item: Send, Compared: Send>(
     originals: impl Iterator<Item = Item> + Send,
-    score: impl Fn(Item) -> Result<Score> + Sync,
-) -> Result<Vec<Score>> {
-    let mut scores = Vec::new();
-    for_each_in_order(originals, images_at_once(), score, |score| scores.push(score));
-    scores.into_iter().collect()
+    compare: impl Fn(Item) -> Result<Compared> + Sync,
+) -> Result<Vec<Compared>> {
+    let mut results = Vec::new();
+    for_each_in_order(originals, images_at_once(), compare, |result| results.push(result));
+    results.into_iter().collect()
 }
 
 /// Returns how many originals with a low score are worth a search, after `response`.
@@ -262,7 +275,7 @@ pub fn trace_in_batches<'a>(
         };
         batch.retain(is_needed);
         if queue.is_empty() || (response.explained && !queue.iter().any(is_needed)) {
-            return Ok(Traced { response, used });
+            return Ok(Traced { used, ..Traced::blind(response) });
         }
         let left_count = queue.len();
         let repeated_count = batch.len();
@@ -270,7 +283,7 @@ pub fn trace_in_batches<'a>(
         if batch_length(&queue, free_bytes) == repeated_count {
             let warning = "not all originals were used; crop to one image, and trace again";
             response.warnings.push(Warning::new(ORIGINALS_SKIPPED, warning));
-            return Ok(Traced { response, used });
+            return Ok(Traced { used, ..Traced::blind(response) });
         }
         output::eprint(&format!("searching the likely originals: {left_count} left"));
     }
@@ -286,36 +299,43 @@ pub fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result
     ensure!(!is_special, "--original {} is not a regular file", path.escaped());
     let content = files::read_image(path, FILES_BYTES_MAX)?;
     let sha256 = Digest::sha256(&content);
-    let pixel_digest = ImageFile::open(&content)
-        .and_then(ImageFile::pixel_digest)
-        .with_context(|| path.escaped())?;
-    let mut marked_as = BTreeSet::new();
-    let mut is_copy = false;
-    for digest in [sha256, pixel_digest] {
-        let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
-        let mut after = None;
-        loop {
-            let page = client.records(&filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
-            for copy in page.records.iter().map(|view| &view.record).filter(|it| it.mark.is_some())
-            {
-                if copy.cover_sha256 == sha256 || copy.pixel_digest() == Some(pixel_digest) {
-                    marked_as.insert(copy.cover_sha256);
-                }
-                is_copy |= copy.stego_sha256 == sha256;
-            }
-            if page.next.is_none() || page.next == after || marked_as.contains(&digest) {
-                break;
-            }
-            after = page.next;
-        }
-    }
+    let image = ImageFile::open(&content).with_context(|| path.escaped())?;
+    let of_file = copies_with(sha256, client, consistency)?;
+    let is_copy = of_file.iter().any(|copy| copy.stego_sha256 == sha256);
+    let own_copy = of_file.iter().find(|copy| copy.cover_sha256 == sha256);
+    // The pixel digest of a PNG needs decoding, so take it from the ledger if that has it.
+    let pixel_digest = match own_copy.and_then(Record::pixel_digest) {
+        Some(digest) => digest,
+        None => image.pixel_digest().with_context(|| path.escaped())?,
+    };
+    let of_pixels = copies_with(pixel_digest, client, consistency)?;
+    let of_pixels = of_pixels.iter().filter(|copy| copy.pixel_digest() == Some(pixel_digest));
+    let marked_as: BTreeSet<_> =
+        own_copy.into_iter().chain(of_pixels).map(|it| it.cover_sha256).collect();
     if marked_as.is_empty() {
         return Ok(if is_copy { FileRole::MarkedCopy } else { FileRole::Unknown });
     }
     let bytes = content.len() as u64;
-    let path = path.to_owned();
-    let original = Original { path, pixel_digest, marked_as, bytes, features: OnceLock::new() };
+    let original = Original { path: path.to_owned(), pixel_digest, marked_as, sha256, bytes };
     Ok(FileRole::Original(Box::new(original)))
+}
+
+/// Returns the records of the marked copies that have `digest`, the newest first. Ends after a page
+/// with a copy of the file that has this SHA-256, because one such copy is enough.
+fn copies_with(digest: Digest, client: &Client, consistency: Consistency) -> Result<Vec<Record>> {
+    let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
+    let mut copies = Vec::new();
+    let mut after = None;
+    loop {
+        let page = client.records(&filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
+        let records = page.records.into_iter().map(|view| view.record);
+        copies.extend(records.filter(|record| record.mark.is_some()));
+        let is_marked_file = copies.iter().any(|copy| copy.cover_sha256 == digest);
+        if page.next.is_none() || page.next == after || is_marked_file {
+            return Ok(copies);
+        }
+        after = page.next;
+    }
 }
 
 /// Returns true if an `error` of [`look_up`] shows that `mark` refuses the file too.
@@ -348,27 +368,11 @@ impl Original {
 
     /// Returns true if `response` has a name or a lead from a copy of this image.
     pub fn has_watermark_in(&self, response: &TraceResponse) -> bool {
-        let leads = response.leads.iter().filter(|lead| lead.mark.is_some());
-        let copies = response.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
-        copies.flat_map(|view| view.record.images()).any(|digest| self.has_digest(digest))
+        response.watermarked_copies().flat_map(Record::images).any(|it| self.has_digest(it))
     }
 
     fn content(&self) -> Result<Vec<u8>> {
         files::read(&self.path, FILES_BYTES_MAX)
-    }
-
-    /// Returns what a ranking needs. The first call decodes the file.
-    ///
-    /// # Errors
-    /// The file cannot be read or decoded.
-    pub fn features(&self) -> Result<&CoarseFeatures> {
-        let analyse = || {
-            let file = self.content()?;
-            let sha256 = *self.marked_as.first().expect("an original was marked");
-            Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(&file, sha256)?))
-        };
-        let features = self.features.get_or_init(analyse).as_ref();
-        features.map_err(|error| anyhow!("--original {}: {error:#}", self.path.escaped()))
     }
 
     /// Returns true if one request can hold this file and an image of `image_bytes`.
@@ -401,7 +405,6 @@ fn batch_length(queue: &[&Original], free_bytes: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::record::Record;
     use stegcluster_api::trace::LeadKind;
     use stegcluster_fixtures::images::PHOTO;
 
@@ -410,10 +413,10 @@ mod tests {
 
     fn original(path: PathBuf) -> Original {
         let content = std::fs::read(&path).unwrap();
-        let marked_as = [Digest::sha256(&content)].into();
+        let sha256 = Digest::sha256(&content);
         let pixel_digest = Digest::sha256_parts([&b"pixels"[..], &content]);
         let bytes = content.len() as u64;
-        Original { path, pixel_digest, marked_as, bytes, features: OnceLock::new() }
+        Original { path, pixel_digest, marked_as: [sha256].into(), sha256, bytes }
     }
 
     /// Returns 40 originals. The content of each is its number.
@@ -423,7 +426,8 @@ mod tests {
             std::fs::write(&path, number.to_string()).unwrap();
             original(path)
         };
-        Originals { files: (0..40).map(write).collect(), has_directory: true }
+        let cache = FeatureCache::in_dir(None);
+        Originals { files: (0..40).map(write).collect(), has_directory: true, cache }
     }
 
     fn has(batch: &[Vec<u8>], original: &str) -> bool {
@@ -437,7 +441,7 @@ mod tests {
             pixel_digest: Digest::default(),
             marked_as: BTreeSet::new(),
             bytes: 10,
-            features: OnceLock::new(),
+            sha256: Digest::default(),
         };
         let queue = [&original; 20];
         assert_eq!([29, 30, 1000].map(|free| batch_length(&queue, free)), [2, 3, 16]);
@@ -456,7 +460,8 @@ mod tests {
             std::fs::write(&path, content).unwrap();
             original(path)
         };
-        let originals = Originals { files: contents.map(write).into(), has_directory: true };
+        let cache = FeatureCache::in_dir(Some(dir.path()));
+        let originals = Originals { files: contents.map(write).into(), has_directory: true, cache };
         let trace = |response: TraceResponse| {
             let mut sent = Vec::new();
             let send = |batch: &[Vec<u8>]| {

@@ -2,37 +2,38 @@
 //! [`Remembered::refine`].
 //!
 //! The list may have thousands of files. A blind trace usually shows which one is needed, and no
-//! other is opened. If it names nobody, the newest files are ranked, for a limited time.
+//! other is opened. If it names nobody, all files are ranked, the newest first.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use anyhow::Result;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::ident::counted;
 use stegcluster_api::trace::{LeadKind, TraceResponse};
 use stegcluster_ops::client::{Client, RetryError};
-use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::{Digest, Warning};
-use stegcluster_watermark::Ranking;
+use stegcluster_watermark::{Ranking, Resemblance};
 
 use super::originals::{
-    FileRole, ORIGINALS_SKIPPED, Original, Traced, guesses, look_up, ranking_for, score_all,
+    FileRole, ORIGINALS_SKIPPED, Original, Traced, compare_all, guesses, look_up, ranking_for,
     trace_in_batches,
 };
+use crate::files::EscapedPath as _;
+use crate::image::feature_cache::FeatureCache;
 use crate::image::original_list::ListedOriginal;
 use crate::{interrupt, output};
 
-/// How many files are ranked before each request, the newest first. The short first round finds a
-/// recent original soon. The sum bounds the memory, at about 180 kB for each file.
-const ROUND_LENGTHS: [usize; 2] = [30, 470];
+/// The code of the warning that the original of a traced copy cannot be used any more.
+const ORIGINAL_MISSING: &str = "original_missing";
+/// How many files are ranked before the first request. So a recent original is found soon.
+const FIRST_ROUND_FILES: usize = 30;
+/// Each further round ranks this many times as many files.
+const ROUND_GROWTH: usize = 4;
 /// Once somebody is named, the rest of the image is searched only among at most this many files.
 /// That rest is usually a web page, and seldom another copy.
 const FURTHER_SEARCH_FILES_MAX: usize = 30;
-/// No further file is ranked after this time. With the requests before and after it, the trace of a
-/// phone's photo stays within a minute on two cores.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(25);
 /// The most originals without a watermark that one request adds. Each can take the node a few
 /// seconds.
 const LIKELY_MAX: usize = 5;
@@ -43,15 +44,28 @@ pub struct Remembered {
     consistency: Consistency,
     /// The newest first.
     files: Vec<RememberedFile>,
+    cache: FeatureCache,
     /// A search uses all cores, so the images of a batch take turns.
     search_turn: Mutex<()>,
 }
 
 struct RememberedFile {
     listed: ListedOriginal,
-    /// It is set when an image first needs this file. `None` if the file is not an original of this
-    /// ledger.
+    /// It is set when an image first needs this file. `None` if the file no longer has the listed
+    /// pixels, or is not an original of this ledger.
     original: OnceLock<Option<Original>>,
+}
+
+/// A file that was ranked.
+type Candidate<'a> = (&'a RememberedFile, Resemblance);
+
+/// Which of the ranked files are worth a request.
+#[derive(Clone, Copy)]
+enum Selection {
+    /// Those that the image clearly resembles. In a large round, many others are likely by chance.
+    Clear,
+    /// All likely ones, and a few guesses.
+    Likely,
 }
 
 /// The search for the originals of one image.
@@ -72,7 +86,13 @@ impl Remembered {
     pub fn new(listed: Vec<ListedOriginal>, client: Client, consistency: Consistency) -> Self {
         let file = |listed| RememberedFile { listed, original: OnceLock::new() };
         let files = listed.into_iter().map(file).collect();
-        Self { client, consistency, files, search_turn: Mutex::new(()) }
+        Self {
+            client,
+            consistency,
+            files,
+            cache: FeatureCache::of_this_user(),
+            search_turn: Mutex::new(()),
+        }
     }
 
     /// Traces `image` again with the originals that it shows, after its `blind` trace. If a request
@@ -94,7 +114,7 @@ impl Remembered {
         if !was_decoded || is_original || blind.ledger_empty {
             return Ok(search.best);
         }
-        let result = search.try_mentioned().and_then(|()| search.try_newest());
+        let result = search.try_mentioned().and_then(|()| search.try_all());
         if interrupt::is_raised() {
             return Err(interrupt::error().into());
         }
@@ -102,7 +122,49 @@ impl Remembered {
             let message = format!("the search with this machine's originals failed: {error:#}");
             search.best.response.warnings.push(Warning::new(ORIGINALS_SKIPPED, message));
         }
+        search.best.private_warnings = self.missing_originals(&search.best.response);
         Ok(search.best)
+    }
+
+    /// Returns a warning for each watermark in `response` whose listed original was looked for in
+    /// vain.
+    fn missing_originals(&self, response: &TraceResponse) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for copy in response.watermarked_copies() {
+            let is_listed = |file: &&RememberedFile| {
+                file.listed.has_digest(copy.pixel_digest().unwrap_or(copy.cover_sha256))
+            };
+            let listed = self.files.iter().filter(is_listed).collect_vec();
+            let is_missing = |file: &&RememberedFile| matches!(file.original.get(), Some(None));
+            if let Some(newest) = listed.first()
+                && listed.iter().all(is_missing)
+            {
+                warnings.push(newest.missing_warning());
+            }
+        }
+        warnings.into_iter().unique().collect()
+    }
+}
+
+impl RememberedFile {
+    fn missing_warning(&self) -> Warning {
+        let path = self.listed.path.escaped();
+        let (problem, advice) = match std::fs::File::open(&self.listed.path) {
+            Ok(_) => (
+                format!("the original {path} was changed after it was marked"),
+                "Pass the unchanged file with --original, for example from a backup",
+            ),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => (
+                format!("the original is no longer at {path}"),
+                "Move it back, or pass its new path with --original",
+            ),
+            Err(error) => (
+                format!("the original {path} cannot be read ({error})"),
+                "Make it readable, or pass another copy of that file with --original",
+            ),
+        };
+        let message = format!("{problem}, so the check for forgeries was skipped. {advice}");
+        Warning::new(ORIGINAL_MISSING, message)
     }
 }
 
@@ -130,9 +192,7 @@ impl<'a> Search<'a, '_> {
     fn find(&self, digest: Digest) -> Result<Option<&'a Original>> {
         let listed = self.remembered.files.iter().filter(|it| it.listed.has_digest(digest));
         for file in listed {
-            if let Some(original) = self.open(file)?
-                && original.has_digest(digest)
-            {
+            if let Some(original) = self.open(file)? {
                 return Ok(Some(original));
             }
         }
@@ -146,66 +206,97 @@ impl<'a> Search<'a, '_> {
         !response.explained && (count <= FURTHER_SEARCH_FILES_MAX || !response.is_traced())
     }
 
-    /// Ranks the newest files, and sends the likely ones. Warns of the files that it has left out.
-    fn try_newest(&mut self) -> Result<()> {
+    /// Ranks the files in rounds, the newest first, and sends the likeliest after each round.
+    fn try_all(&mut self) -> Result<()> {
         if self.best.response.explained {
             return Ok(());
         }
-        let is_sent =
-            |file: &RememberedFile| self.sent.iter().any(|it| it.path == file.listed.path);
         let files = self.remembered.files.iter();
-        let mut waiting = files.filter(|it| !is_sent(it) && it.listed.path.is_file()).collect_vec();
-        if waiting.is_empty() || !self.is_worth_searching(waiting.len()) {
+        let files = files.filter(|it| !self.was_sent(it) && it.listed.path.is_file());
+        let files = files.collect_vec();
+        let mut waiting_count = files.len();
+        if waiting_count == 0 || !self.is_worth_searching(waiting_count) {
             return Ok(());
         }
         let _turn = self.remembered.search_turn.lock();
-        let deadline = clock::now() + SEARCH_TIME_MAX;
         let ranking = ranking_for(self.image)?;
-        let mut untried_count = 0;
-        for length in ROUND_LENGTHS {
-            let round = waiting.drain(..length.min(waiting.len())).collect_vec();
-            untried_count += self.try_round(&ranking, round, deadline)?;
-            if !self.is_worth_searching(waiting.len()) {
-                return Ok(());
-            }
+        let mut waiting = output::with_progress("searching the originals", files.into_iter())
+            .take_while(|_| !interrupt::is_raised());
+        let mut candidates = Vec::new();
+        let mut round_length = FIRST_ROUND_FILES;
+        while waiting_count > 0 && self.is_worth_searching(waiting_count) {
+            candidates.extend(self.rank(&ranking, waiting.by_ref().take(round_length))?);
+            waiting_count = waiting_count.saturating_sub(round_length);
+            let is_first_or_last = round_length == FIRST_ROUND_FILES || waiting_count == 0;
+            let selection = if is_first_or_last { Selection::Likely } else { Selection::Clear };
+            candidates = Ranking::order(candidates);
+            let chosen = self.choose(&candidates, selection)?;
+            self.try_originals(chosen)?;
+            round_length *= ROUND_GROWTH;
         }
-        untried_count += waiting.len();
-        if untried_count > 0 && !self.best.response.is_traced() {
-            let message = format!(
-                "did not try {untried_count} of the {} originals that were marked on this machine, \
-                 because the search ends at its limit",
-                self.remembered.files.len()
-            );
-            self.best.response.warnings.push(Warning::new(ORIGINALS_SKIPPED, message));
-        }
+        self.warn_of_look_alikes(&candidates);
         Ok(())
     }
 
-    /// Ranks `files` until `deadline`, and sends the likeliest. Returns how many it has left out.
-    fn try_round(
-        &mut self,
+    /// Compares the image with `files`. Leaves out those that can no longer be decoded.
+    fn rank(
+        &self,
         ranking: &Ranking,
-        files: Vec<&'a RememberedFile>,
-        deadline: Instant,
-    ) -> Result<usize> {
-        let count = files.len();
-        let in_time = output::with_progress("searching the originals", files.into_iter())
-            .take_while(|_| clock::now() < deadline && !interrupt::is_raised());
-        let scores = score_all(in_time, |file| {
-            let Some(original) = self.open(file)? else { return Ok(None) };
-            // A file that can no longer be decoded is no error.
-            Ok(original.features().ok().map(|features| (original, ranking.score(features))))
+        files: impl Iterator<Item = &'a RememberedFile> + Send,
+    ) -> Result<Vec<Candidate<'a>>> {
+        let candidates = compare_all(files, |file| {
+            let ListedOriginal { path, sha256, pixel_digest, .. } = &file.listed;
+            let features = self.remembered.cache.get_or_compute(path, *sha256, *pixel_digest);
+            Ok(features.ok().map(|features| (file, ranking.compare(&features))))
         })?;
-        let unranked_count = count - scores.len();
-        let is_new =
-            |original: &Original| !self.sent.iter().any(|it| it.has_digest(original.pixel_digest));
-        let scores = scores.into_iter().flatten().filter(|(original, _)| is_new(original));
-        let scores = scores.unique_by(|(original, _)| original.pixel_digest);
-        let mut likely = Ranking::likeliest(scores, guesses(&self.best.response));
-        let unsent_count = likely.len().saturating_sub(LIKELY_MAX);
-        likely.truncate(LIKELY_MAX);
-        self.try_originals(likely)?;
-        Ok(unranked_count + unsent_count)
+        Ok(candidates.into_iter().flatten().collect())
+    }
+
+    /// Returns the originals of the first `candidates` that were not sent before.
+    fn choose(
+        &self,
+        candidates: &[Candidate<'a>],
+        selection: Selection,
+    ) -> Result<Vec<&'a Original>> {
+        let mut chosen: Vec<&Original> = Vec::new();
+        for (file, resemblance) in candidates {
+            let is_selected = match selection {
+                Selection::Clear => resemblance.is_clear(),
+                Selection::Likely => {
+                    resemblance.is_likely() || chosen.len() < guesses(&self.best.response)
+                }
+            };
+            let is_chosen = chosen.iter().any(|it| it.has_digest(file.listed.pixel_digest));
+            if is_selected && !is_chosen && !self.was_sent(file) {
+                chosen.extend(self.open(file)?);
+            }
+            if chosen.len() == LIKELY_MAX {
+                break;
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// Returns true if a node has searched for the image of `file`, from whatever path.
+    fn was_sent(&self, file: &RememberedFile) -> bool {
+        self.sent.iter().any(|original| original.has_digest(file.listed.pixel_digest))
+    }
+
+    /// Warns if nobody is named, and the image resembles more originals than were sent.
+    fn warn_of_look_alikes(&mut self, candidates: &[Candidate<'a>]) {
+        let is_untried = |(file, resemblance): &&Candidate| {
+            let is_unusable = matches!(file.original.get(), Some(None));
+            resemblance.is_clear() && !is_unusable && !self.was_sent(file)
+        };
+        let count = candidates.iter().filter(is_untried).count();
+        if count > 0 && !self.best.response.is_traced() {
+            let message = format!(
+                "the file also resembles {}, but only the likeliest ones were tried. If you \
+                 suspect one, pass it with --original",
+                counted(count, "other original")
+            );
+            self.best.response.warnings.push(Warning::new(ORIGINALS_SKIPPED, message));
+        }
     }
 
     /// Traces the image with `originals`, and with those whose watermark was found before. Keeps
@@ -232,15 +323,18 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Returns what `file` is now, if that is an original of this ledger which fits into a request.
+    /// Returns `file` as an original of this ledger, if it still has the listed pixels and fits into a
+    /// request.
     fn open(&self, file: &'a RememberedFile) -> Result<Option<&'a Original>> {
         if file.original.get().is_none() {
             let original =
                 match look_up(&file.listed.path, &self.session, self.remembered.consistency) {
-                    Ok(FileRole::Original(original)) => Some(*original),
+                    Ok(FileRole::Original(it)) if it.has_digest(file.listed.pixel_digest) => {
+                        Some(*it)
+                    }
                     Err(error) if error.is::<RetryError>() => return Err(error),
                     // The file was moved, deleted or overwritten, or it belongs to another ledger.
-                    Ok(FileRole::MarkedCopy | FileRole::Unknown) | Err(_) => None,
+                    Ok(_) | Err(_) => None,
                 };
             file.original.get_or_init(|| original);
         }

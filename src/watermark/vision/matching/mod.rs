@@ -123,10 +123,11 @@ pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homograph
     select(&fits(original, suspect), original.size, suspect.size)
 }
 
-/// Returns the evidence for the best position of the original in the suspect, or 0 if there is
-/// none. A match that agrees with it adds up to 2.2.
-pub(crate) fn best_score(original: &Features, suspect: &Features) -> f64 {
-    fits(original, suspect).first().map_or(0.0, |best| best.score)
+/// Returns the evidence for the best position of the original in the suspect, and the points of the
+/// suspect that give it. A match that agrees with that position adds up to 2.2.
+pub(crate) fn best_fit(original: &Features, suspect: &Features) -> Option<(f64, Vec<Point>)> {
+    let best = fits(original, suspect).into_iter().next()?;
+    Some((best.score, best.inliers.iter().map(|inlier| inlier.to.position).collect()))
 }
 
 /// Returns the transforms that enough matches agree with, best first.

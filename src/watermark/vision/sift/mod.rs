@@ -7,6 +7,7 @@
 //! Begin reading at [`Features::extract`].
 
 mod descriptor;
+pub(crate) mod packed;
 
 use std::array::from_fn;
 
@@ -66,31 +67,6 @@ pub(crate) struct Features {
     pub descriptors: Vec<Descriptor>,
 }
 
-/// [`Features`] with one byte for each value of a descriptor, in a third of the memory.
-pub(crate) struct PackedFeatures {
-    size: [f64; 2],
-    keypoints: Box<[Keypoint]>,
-    descriptors: Vec<[i8; DESCRIPTOR_LEN]>,
-}
-
-impl PackedFeatures {
-    /// The byte for the value 1.
-    const UNIT: f32 = i8::MAX as f32;
-
-    /// Returns up to `count` of the features, the coarsest ones.
-    pub fn coarsest(&self, count: usize) -> Features {
-        let first = self.keypoints.len().saturating_sub(count);
-        // Rounding has changed the length, and matching needs exactly 1.
-        let unpack = |bytes: &[i8; DESCRIPTOR_LEN]| {
-            let squares: i32 = bytes.iter().map(|&byte| i32::from(byte).pow(2)).sum();
-            let scale = (squares.max(1) as f32).sqrt().recip();
-            bytes.map(|byte| f32::from(byte) * scale)
-        };
-        let descriptors = self.descriptors[first..].iter().map(unpack).collect();
-        Features { size: self.size, keypoints: self.keypoints[first..].to_vec(), descriptors }
-    }
-}
-
 /// Bounds the time and memory for one image.
 struct Budget {
     /// A larger image is downscaled.
@@ -127,12 +103,6 @@ impl Features {
     /// Returns about a thousand coarse features of an original.
     pub fn coarse(image: &ImageView) -> Self {
         Self::new(image, &COARSE)
-    }
-
-    pub fn packed(self) -> PackedFeatures {
-        let pack = |values: &Descriptor| values.map(|v| (v * PackedFeatures::UNIT).round() as i8);
-        let descriptors = self.descriptors.iter().map(pack).collect();
-        PackedFeatures { size: self.size, keypoints: self.keypoints.into(), descriptors }
     }
 
     fn new(image: &ImageView, budget: &Budget) -> Self {

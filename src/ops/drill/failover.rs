@@ -16,6 +16,7 @@ use super::{DrillError, Result};
 use crate::client::{
     Client, ClientError, RetryPolicy, Server, Servers, StopSignal, shows_new_leader,
 };
+use crate::discovery::NEEDED_STATUS_TIMEOUT;
 use crate::fleet::poll_until;
 use crate::measurement::Measurement;
 
@@ -113,17 +114,15 @@ impl Drill<'_> {
     fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
         let name = status.leader_id.clone();
         let name = name.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
+        let statuses = self.client.statuses(NEEDED_STATUS_TIMEOUT);
+        statuses.iter().flatten().for_each(|status| self.leaders.record_status(status));
         let is_leader = |it: &ClusterStatus| it.node.as_ref() == Some(&name);
-        match self.poll_statuses().iter().position(|it| it.as_ref().is_some_and(is_leader)) {
-            Some(index) => Ok(Victim {
-                name,
-                server: self.client.servers().nth(index).clone(),
-                term: status.term,
-            }),
-            None => {
-                Err(DrillError::NotReady(format!("the leader {name} is not in the server list")))
-            }
-        }
+        let Some(index) = statuses.iter().position(|it| it.as_ref().is_ok_and(is_leader)) else {
+            return Err(DrillError::NotReady(format!(
+                "the leader {name} does not respond to this host; see `stegcluster status`"
+            )));
+        };
+        Ok(Victim { name, server: self.client.servers().nth(index).clone(), term: status.term })
     }
 
     /// Requests the fault. Each but an isolation ends by itself.

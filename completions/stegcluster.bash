@@ -1143,7 +1143,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__trace)
-            opts="-r -f -h --servers --config --token-file --ca --original --recursive --report --force --stale --json --help"
+            opts="-r -f -h --servers --config --token-file --ca --original --blind --recursive --report --force --stale --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -63,7 +63,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-di
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate each other by it. A copy of a member\'s cluster.secret works too [default: a random one, in the data directory]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or per-module levels such as info,stegcluster_cluster::raft=debug' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or levels for parts of the log. info,messages=debug shows the messages between the nodes. Without this setting, RUST_LOG can turn on more lines' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print each setting and its source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
@@ -209,7 +209,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -l json -d 'Print the result as JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'Show the capacity for a file that is encrypted with a passphrase'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'With --json, give the capacity for a file that is encrypted with a passphrase. The text always does that'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -234,6 +234,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The file that was marked, even with new keywords, or a directory of such files; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even one that you have marked on this machine'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
@@ -248,8 +249,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient; case is ignored' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient. Give the whole name; case is ignored' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, even with new keywords or a rating, or an unchanged copy' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r

@@ -205,7 +205,7 @@ fn what_capacity_shows_fits_and_a_larger_secret_gets_no_passphrase() {
     let size: usize = line.split(' ').filter_map(|word| word.parse().ok()).next_back().unwrap();
     for (bytes, fits) in [(size, true), (size + 1, false)] {
         dir.write("noise", std::iter::repeat_with(rand::random).take(bytes).collect::<Vec<u8>>());
-        let script = "$EMBED noise --cover cover.png -p --force --out a.png";
+        let script = "$EMBED noise -p --force --out a.png";
         let screen = on_terminal(&dir, script, &[("Passphrase: ", "\n")]);
         assert_eq!(screen.contains("bytes embedded"), fits, "{screen}");
         assert_eq!(screen.contains("shown only this once"), fits, "{screen}");

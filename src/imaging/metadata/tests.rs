@@ -362,14 +362,16 @@ fn iptc_is_read_as_utf8_or_as_latin1() {
 }
 
 #[test]
-fn keywords_of_all_blocks_are_joined() {
+fn keywords_come_from_the_first_block_that_has_any() {
     let windows = Vec::from_iter("sky;sun\0".encode_utf16().flat_map(u16::to_le_bytes));
     let segments = [
         exif(&tiff(&[(0x9c9e, 1, &windows)], None)),
         xmp("", "<d:subject><r:Bag><r:li>sea</r:li></r:Bag></d:subject>"),
         photoshop(0x0404, &[dataset(25, b"sea"), dataset(25, b"sky")].concat()),
     ];
-    assert_eq!(copied(&segments.concat(), Keywords), "sea|sky|sun");
+    assert_eq!(copied(&segments.concat(), Keywords), "sea");
+    assert_eq!(copied(&segments[0], Keywords), "sky|sun");
+    assert_eq!(copied(&segments[2], Keywords), "sea|sky");
 }
 
 #[test]

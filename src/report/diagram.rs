@@ -8,7 +8,7 @@
 use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_api::failover::{
-    Arrow, ArrowKind, Lane, LaneState, Pause, Span, Step, Timeline, format_ms,
+    Arrow, ArrowKind, Lane, LaneState, Pause, PauseSource, Span, Step, Timeline, format_ms,
 };
 use stegcluster_api::ident::NodeName;
 
@@ -18,6 +18,8 @@ use super::frame::shortened;
 const TIME_RIGHT_X: i32 = 52;
 const FIRST_LANE_X: i32 = 108;
 const LANE_PITCH: i32 = 142;
+/// More than three lanes stand closer together, so that the diagram need not shrink as much.
+const CLOSE_LANE_PITCH: i32 = 128;
 const LANE_WIDTH: i32 = 64;
 /// From the middle of the last lane to the edge. The label of the pause is there.
 const RIGHT_MARGIN: i32 = 68;
@@ -33,8 +35,8 @@ const GAP_MIN: i32 = 5;
 const ARROW_HEAD: f64 = 7.0;
 /// A failed probe ends this far before the lane of its leader.
 const PROBE_SHORTFALL: i32 = 8;
-/// With an ellipsis, so many characters of a monospace font fit into `LANE_PITCH`.
-const NAME_CHARS_MAX: usize = 16;
+/// With an ellipsis, so many characters of a monospace font fit into `CLOSE_LANE_PITCH`.
+const NAME_CHARS_MAX: usize = 15;
 
 /// The colour behind labels. A dark page overrides it for the class `halo`.
 const PAPER: &str = "#fff";
@@ -55,7 +57,7 @@ pub fn diagram(timeline: &Timeline) -> Markup {
             width=(width) height=(height) font-size="11" fill="currentColor" role="img"
             aria-label={ "Space-time diagram of a failover. " (summary) } {
             text x=(width / 2) y=(LINE_HEIGHT) text-anchor="middle" font-size="12" font-weight="700" { (summary) }
-            @for pause in &timeline.pauses { (layout.pause(*pause)) }
+            @for pause in &timeline.pauses { (layout.pause(*pause, timeline.pause_source)) }
             @for lane in &timeline.lanes { (layout.lane(lane)) }
             (layout.steps(&timeline.steps))
             @for arrow in &timeline.arrows { (layout.arrow(arrow)) }
@@ -72,7 +74,10 @@ pub fn diagram(timeline: &Timeline) -> Markup {
 fn summary(timeline: &Timeline) -> String {
     let times = timeline.times;
     let elected = times.elected_ms.map(|ms| format!("Elected after {}.", format_ms(ms)));
-    let pause = times.pause_ms.map(|ms| format!("Writes paused for {}.", format_ms(ms)));
+    let pause = match timeline.first_commit_ms() {
+        Some(ms) => Some(format!("First commit after {}.", format_ms(ms))),
+        None => times.pause_ms.map(|ms| format!("Writes paused for {}.", format_ms(ms))),
+    };
     elected.into_iter().chain(pause).join(" ")
 }
 
@@ -117,6 +122,7 @@ struct Layout<'a> {
     nodes: Vec<&'a NodeName>,
     /// Sorted by time, with one row for each time.
     rows: Vec<Row>,
+    lane_pitch: i32,
     width: i32,
     bottom_y: i32,
 }
@@ -156,13 +162,15 @@ impl<'a> Layout<'a> {
             y = row.y + row.below;
         }
         let nodes: Vec<&NodeName> = timeline.lanes.iter().map(|lane| &lane.node).collect();
+        let lane_pitch = if nodes.len() > 3 { CLOSE_LANE_PITCH } else { LANE_PITCH };
         // The summary needs the width of three lanes.
-        let width = FIRST_LANE_X + (nodes.len().max(3) as i32 - 1) * LANE_PITCH + RIGHT_MARGIN;
-        Self { nodes, rows, width, bottom_y: y + LINE_HEIGHT }
+        let width = FIRST_LANE_X + (nodes.len().max(3) as i32 - 1) * lane_pitch + RIGHT_MARGIN;
+        Self { nodes, rows, lane_pitch, width, bottom_y: y + LINE_HEIGHT }
     }
 
     fn x(&self, node: &NodeName) -> i32 {
-        FIRST_LANE_X + self.nodes.iter().position(|it| *it == node).unwrap_or(0) as i32 * LANE_PITCH
+        FIRST_LANE_X
+            + self.nodes.iter().position(|it| *it == node).unwrap_or(0) as i32 * self.lane_pitch
     }
 
     fn row(&self, at_ms: f64) -> Option<&Row> {
@@ -173,7 +181,11 @@ impl<'a> Layout<'a> {
         self.row(at_ms).map_or(self.bottom_y, |row| row.y)
     }
 
-    fn pause(&self, pause: Pause) -> Markup {
+    fn pause(&self, pause: Pause, source: PauseSource) -> Markup {
+        let label = match source {
+            PauseSource::Probe => "pause in writes",
+            PauseSource::FirstCommit => "until the first commit",
+        };
         let top = self.y(pause.from_ms);
         let bottom = self.y(pause.to_ms);
         let label_y = top.midpoint(bottom).min(self.bottom_y - STATE_HEIGHT);
@@ -182,7 +194,7 @@ impl<'a> Layout<'a> {
             rect class="pause" x=(left) y=(top) width=(self.width - left) height=(bottom - top)
                 fill=(PAUSE_COLOUR) fill-opacity="0.2" {}
             text transform={ "translate(" (self.width - LINE_HEIGHT) " " (label_y) ") rotate(90)" }
-                text-anchor="middle" font-weight="700" { "pause in writes" }
+                text-anchor="middle" font-weight="700" { (label) }
         }
     }
 
@@ -212,7 +224,7 @@ impl<'a> Layout<'a> {
         let x = self.x(&lane.node);
         html! {
             @for (span, (top, _)) in self.spans(lane) {
-                g fill=(PAPER) text-anchor="middle" stroke=(colour(span.state)) stroke-width="3"
+                g class={ "state " (span.state) } fill=(PAPER) text-anchor="middle" stroke=(colour(span.state)) stroke-width="3"
                     stroke-linejoin="round" paint-order="stroke" {
                     text x=(x) y=(top + LINE_HEIGHT) font-size="10.5" font-weight="700" { (span.state) }
                     text x=(x) y=(top + 2 * LINE_HEIGHT) { "term " (span.term) }
@@ -293,14 +305,14 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// Returns a colour on which white text has a contrast of at least 4.5.
+/// Returns the colour that the dashboard's table and ring give to `state`. White text on it has a
+/// contrast of at least 4.5.
 fn colour(state: LaneState) -> &'static str {
     match state {
-        LaneState::Leader => "#00785a",
-        LaneState::Candidate => "#9a5b00",
-        LaneState::Follower => "#2f6fb3",
-        LaneState::Stopping | LaneState::Silent => "#6b7078",
-        LaneState::Down => "#b3362b",
+        LaneState::Leader => "#443bc4",
+        LaneState::Candidate => "#845100",
+        LaneState::Follower => "#555d70",
+        LaneState::Stopping | LaneState::Silent | LaneState::Down => "#b3242b",
     }
 }
 

@@ -70,10 +70,11 @@ impl Report<'_> {
         let (other_images, entries): (Vec<_>, Vec<_>) =
             self.summary.entries.iter().partition(|entry| entry.is_other_image);
         let body = html! {
-            (self.header(&entries))
+            (self.header())
             main {
-                h2 { "The traced file" }
                 (self.figures())
+                h2 { "The evidence" }
+                div class="evidence" { (paragraphs(&entries)) }
                 @if !other_images.is_empty() {
                     h2 { "Other images in the file" }
                     (paragraphs(&other_images))
@@ -98,8 +99,8 @@ impl Report<'_> {
         frame::page(&format!("Trace of {}", self.name), &body)
     }
 
-    /// Returns the verdict, with the `entries` of the summary that bear on it.
-    fn header(&self, entries: &[&Entry]) -> Markup {
+    /// Returns the verdict, and what it does not mean.
+    fn header(&self) -> Markup {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
@@ -115,11 +116,20 @@ impl Report<'_> {
             (false, _, MatchKind::Lead) => "Nobody is named: a lead, not proof".to_owned(),
             (false, ..) => "Nobody is named".to_owned(),
         };
+        let caution = match (response.is_traced(), names.is_empty()) {
+            (true, true) => "Its record names nobody.",
+            (true, false) => {
+                "This does not prove who leaked it. Read the evidence and the limits below before you act."
+            }
+            (false, _) => {
+                "A recipient may still have leaked the image, because edits can remove a watermark."
+            }
+        };
         html! {
             header class=(if response.is_traced() { "traced" } else { "untraced" }) {
                 p class="quiet" { "Trace of " (escape_invisible(self.name)) }
                 h1 { (escape_invisible(&verdict)) }
-                (paragraphs(entries))
+                p { (caution) }
             }
         }
     }
@@ -135,8 +145,10 @@ impl Report<'_> {
                 }
             }
         };
-        let note = if images.is_empty() { "" } else { ". An outline shows where an image lies." };
-        let caption = format!("{}{note}", self.name);
+        let size = self.response.size.unwrap_or_default();
+        let has_outline = images.iter().any(|image| is_visible(&image.outline, size));
+        let note = if has_outline { ". An outline shows where an image lies." } else { "" };
+        let caption = format!("The traced file, {}{note}", self.name);
         let traced_file = figure(self.file, LEAK_SIDE_PIXELS_MAX, &caption, outlines);
         html! {
             div class="figures" {
@@ -213,6 +225,20 @@ fn figure(
 
 fn points(corners: &[[f64; 2]; 4]) -> String {
     corners.iter().map(|[x, y]| format!("{x:.1},{y:.1}")).join(" ")
+}
+
+/// Returns true if a side of the outline runs through the traced file, and not along its edge.
+fn is_visible(corners: &[[f64; 2]; 4], size: [u32; 2]) -> bool {
+    /// The share of the file's side within which a line counts as its edge.
+    const MARGIN: f64 = 0.01;
+    let is_beyond_an_edge = |(from, to): (&[f64; 2], &[f64; 2])| {
+        [0, 1].into_iter().any(|axis| {
+            let shares = [from[axis], to[axis]].map(|value| value / f64::from(size[axis]));
+            shares.iter().all(|share| *share < MARGIN)
+                || shares.iter().all(|share| *share > 1.0 - MARGIN)
+        })
+    };
+    !corners.iter().circular_tuple_windows().all(is_beyond_an_edge)
 }
 
 /// Returns an outline that is visible on light and on dark pixels.
@@ -474,9 +500,26 @@ mod tests {
         let mut response = naming(&[&[&copy("anna", "a")]]);
         response.leads = lead(LeadKind::Similar, &other).leads;
         let page = html("leak.png", b"", &response);
-        let (verdict, rest) = page.split_once("</header>").unwrap();
+        let (verdict, rest) = page.split_once("Other images in the file").unwrap();
         assert!(!verdict.contains("not proof") && rest.contains("lead, not proof"), "{page}");
         assert!(!page.contains(&format!("record {}", other.id)), "{page}");
+    }
+
+    #[test]
+    fn page_opens_with_its_verdict_and_its_picture() {
+        let page = html("leak.png", PHOTO, &naming(&[&[&copy("anna", "a")]]));
+        let (beginning, rest) = page.split_once("<figure").unwrap();
+        assert_eq!(beginning.matches("anna").count(), 1, "{beginning}");
+        assert!(
+            beginning.contains("does not prove who leaked it") && rest.contains("made for anna")
+        );
+    }
+
+    #[test]
+    fn outline_is_visible_only_if_it_crosses_the_file() {
+        let outline = |left, right| [[left, 0.0], [right, 0.0], [right, 100.0], [left, 100.0]];
+        let is_shown = |left, right| is_visible(&outline(left, right), [200, 100]);
+        assert!(!is_shown(0.0, 200.0) && !is_shown(-50.0, 300.0) && is_shown(-50.0, 120.0));
     }
 
     #[test]

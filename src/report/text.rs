@@ -277,7 +277,11 @@ fn image_fact(view: &RecordView) -> Option<String> {
 }
 
 fn origin(view: &RecordView) -> String {
-    format!("on {} (record {})", view.time.split('T').next().unwrap_or_default(), view.record.id)
+    format!(
+        "on {} UTC (record {})",
+        view.time.split('T').next().unwrap_or_default(),
+        view.record.id
+    )
 }
 
 /// Formats a share of 0 to 1, such as `40 %`.
@@ -336,7 +340,9 @@ mod tests {
     /// Returns those lines without their dates, and with the smallest odds shortened to `tiny`.
     fn text(response: &TraceResponse) -> String {
         let text = findings_in(response, false).join("\n");
-        text.replace(" on 1970-01-01", "").replace("on 1970-01-01 ", "").replace(&odds(0.0), "tiny")
+        text.replace(" on 1970-01-01 UTC", "")
+            .replace("on 1970-01-01 UTC ", "")
+            .replace(&odds(0.0), "tiny")
     }
 
     #[test]

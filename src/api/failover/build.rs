@@ -7,7 +7,9 @@ use std::ops::RangeInclusive;
 use super::clocks::{self, CAUSE_AGE_MS_MAX, Exchange, Merged, Sighting};
 use super::history::{AlignedHistory, Fact, MessageKind};
 use super::steps::Happening;
-use super::{Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Pause, Span, Timeline, Times};
+use super::{
+    Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Pause, PauseSource, Span, Timeline, Times,
+};
 use crate::admin::FaultAction;
 use crate::ident::NodeName;
 
@@ -273,9 +275,13 @@ impl<'a> Draft<'a> {
             let from_ms = transfer.map_or(origin_ms, |it| it.sent_ms);
             first_commit_ms.map(|to_ms| Pause { from_ms, to_ms }).into_iter().collect()
         };
-        for pause in &pauses {
-            self.happenings
-                .push((pause.to_ms, Happening::WritesResume { pause_ms: pause.length_ms() }));
+        let pause_source =
+            if acks_ms.is_some() { PauseSource::Probe } else { PauseSource::FirstCommit };
+        if pause_source == PauseSource::Probe {
+            for pause in &pauses {
+                let resumed = Happening::WritesResume { pause_ms: pause.length_ms() };
+                self.happenings.push((pause.to_ms, resumed));
+            }
         }
         let pause_ms = longest(pauses.iter().copied()).map(Pause::length_ms);
         let since = |at_ms: f64| at_ms - origin_ms;
@@ -300,6 +306,7 @@ impl<'a> Draft<'a> {
                 .iter()
                 .map(|it| Pause { from_ms: since(it.from_ms), to_ms: since(it.to_ms) })
                 .collect(),
+            pause_source,
             steps: self.happenings.iter().map(|(at_ms, it)| it.step(since(*at_ms))).collect(),
             lanes,
             arrows: self.arrows.into_iter().map(shift).collect(),

@@ -37,12 +37,35 @@ pub struct Timeline {
     pub times: Times,
     /// The pause in writes around the election, and a later one if that was longer.
     pub pauses: Vec<Pause>,
+    /// Says how `pauses` were measured.
+    #[serde(skip)]
+    pub pause_source: PauseSource,
     /// Sorted by time.
     pub steps: Vec<Step>,
     /// One for each node, sorted by name.
     pub lanes: Vec<Lane>,
     /// The messages that mattered, sorted by the time at which they were sent.
     pub arrows: Vec<Arrow>,
+}
+
+impl Timeline {
+    /// Returns the time from the fault until the new leader's first commit, if that takes the place
+    /// of a measured pause.
+    pub fn first_commit_ms(&self) -> Option<f64> {
+        match self.pause_source {
+            PauseSource::Probe => None,
+            PauseSource::FirstCommit => Some(self.pauses.first()?.to_ms),
+        }
+    }
+}
+
+/// How the pause of a failover was measured. Texts for people give the two different names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PauseSource {
+    /// A client has kept writing. This is called the *pause*.
+    Probe,
+    /// Nobody has measured what clients saw. The nodes know only the time of the *first commit*.
+    FirstCommit,
 }
 
 /// The three times of a failover, in milliseconds. A time is null if it did not happen, or is

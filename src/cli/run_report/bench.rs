@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
-use stegcluster_api::failover::{Times, format_ms};
+use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::report::NodeReport;
@@ -85,9 +85,9 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
 fn figures(report: &BenchReport) -> Vec<(&'static str, String)> {
     vec![
         ("Requests per second", format!("{:.1}", report.throughput_rps)),
-        ("Mean response", format_ms(report.latency_ms.mean)),
-        ("Median", format_ms(report.latency_ms.p50)),
-        ("99 % within", format_ms(report.latency_ms.p99)),
+        ("Mean latency", format_ms(report.latency_ms.mean)),
+        ("Latency p50", format_ms(report.latency_ms.p50)),
+        ("Latency p99", format_ms(report.latency_ms.p99)),
         ("Longest gap", format_ms(report.max_gap_ms)),
         ("Elections", report.elections.to_string()),
     ]
@@ -99,11 +99,11 @@ fn describe_load(report: &BenchReport) -> String {
     let duration = format_ms(report.duration_s * 1e3);
     match report.rate_rps {
         Some(rate) => format!(
-            "{rate} requests ({mode}) were due in each second, from up to {clients}. A response time \
+            "{rate} requests ({mode}) were due in each second, from up to {clients}. The latency \
              counts from when its request was due. The run took {duration}."
         ),
         None => format!(
-            "{clients} sent requests ({mode}), each after its previous response. A response time counts \
+            "{clients} sent requests ({mode}), each after its previous response. The latency counts \
              from when its request was sent. The run took {duration}."
         ),
     }
@@ -114,7 +114,8 @@ struct Incident {
     /// When it began, in seconds since the start of the run.
     t_s: f64,
     description: String,
-    times: Times,
+    elected_ms: Option<f64>,
+    first_commit_ms: Option<f64>,
 }
 
 /// Returns the incidents during the run, sorted by time.
@@ -133,11 +134,18 @@ fn incidents(report: &BenchReport) -> Vec<Incident> {
             Some(fault) => format!("{}, {} leads", fault.label, change.leader),
             None => format!("{} leads", change.leader),
         };
-        incidents.push(Incident { t_s, description, times: change.measurement.times() });
+        let elected_ms = change.measurement.times().elected_ms;
+        let first_commit_ms = change.measurement.0.as_ref().and_then(Timeline::first_commit_ms);
+        incidents.push(Incident { t_s, description, elected_ms, first_commit_ms });
     }
     for loss in losses {
         let description = format!("{} is silent", loss.node);
-        incidents.push(Incident { t_s: loss.t_s, description, times: Times::default() });
+        incidents.push(Incident {
+            t_s: loss.t_s,
+            description,
+            elected_ms: None,
+            first_commit_ms: None,
+        });
     }
     incidents.retain(|it| (0.0..=report.duration_s).contains(&it.t_s));
     incidents.sort_by(|a, b| a.t_s.total_cmp(&b.t_s));
@@ -150,13 +158,13 @@ fn incident_table(incidents: &[Incident]) -> Markup {
             number.to_string(),
             format!("{:.1}\u{a0}s", it.t_s),
             it.description.clone(),
-            time_cell(it.times.elected_ms),
-            time_cell(it.times.pause_ms),
+            time_cell(it.elected_ms),
+            time_cell(it.first_commit_ms),
         ]
     };
     html! {
         @if !incidents.is_empty() {
-            (table(&["#", "At", "Event", "Elected", "Pause"], (1..).zip(incidents).map(row)))
+            (table(&["#", "At", "Event", "Elected", "First commit"], (1..).zip(incidents).map(row)))
         }
     }
 }
@@ -176,10 +184,10 @@ fn details(report: &BenchReport) -> Markup {
         h2 { "How to read the figures" }
         (facts(None, &[
             ("Failed", "The request got no successful response, even after its retries on other nodes."),
-            ("Median", "Half of the successful requests took at most this long, with their retries."),
-            ("99 %", "All but one in a hundred took at most this long."),
+            ("Latency p50", "The median. Half of the successful requests took at most this long, with their retries."),
+            ("Latency p99", "All but one in a hundred took at most this long."),
             ("Longest gap", "The longest time in which no request succeeded."),
-            ("Pause", "In a failover, the time until the new leader's first commit. A client may wait longer."),
+            ("First commit", "From the fault until the new leader had stored its first entry on a majority of the nodes. A client may wait longer."),
         ]))
     }
 }
@@ -190,10 +198,7 @@ fn nodes(report: &BenchReport) -> Markup {
         let counts = [name.clone(), node.ok.to_string(), node.failed.to_string()];
         counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(time_cell)).collect()
     };
-    table(
-        &["Node", "Succeeded", "Failed", "Median", "99 %", "Slowest"],
-        report.per_node.iter().map(row),
-    )
+    table(&["Node", "OK", "Failed", "p50", "p99", "Max"], report.per_node.iter().map(row))
 }
 
 #[cfg(test)]

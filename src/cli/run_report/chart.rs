@@ -29,7 +29,7 @@ impl Chart<'_> {
 
     fn throughput(&self) -> Figure {
         let succeeded = self.rates(|bucket| bucket.ok);
-        let mut series = vec![self.steps("succeeded", colours::BLUE, SeriesStyle::Area, succeeded)];
+        let mut series = vec![self.steps("ok", colours::BLUE, SeriesStyle::Area, succeeded)];
         if self.buckets.iter().any(|bucket| bucket.failed > 0) {
             let failed = self.rates(|bucket| bucket.failed);
             series.push(self.steps("failed", colours::RED, SeriesStyle::Area, failed));
@@ -50,10 +50,10 @@ impl Chart<'_> {
             self.steps(name, colour, SeriesStyle::Line, values)
         };
         let series = vec![
-            line("slowest", colours::ORANGE, |bucket| bucket.max_ms),
-            line("median", colours::GREEN, |bucket| bucket.p50_ms),
+            line("max", colours::ORANGE, |bucket| bucket.max_ms),
+            line("p50", colours::GREEN, |bucket| bucket.p50_ms),
         ];
-        self.figure(Axis::logarithmic("Response time in ms (logarithmic)"), series)
+        self.figure(Axis::logarithmic("Latency in ms (logarithmic)"), series)
     }
 
     fn figure(&self, y: Axis, series: Vec<Series>) -> Figure {

@@ -258,7 +258,7 @@ mod tests {
             "<td>1234\u{a0}ms",
             "1: crash",
             "Writes paused for 30 ms.",
-            "<details>",
+            "<h2>The slowest failover",
         ] {
             assert!(page.contains(part), "{part}: {page}");
         }

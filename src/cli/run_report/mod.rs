@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use maud::{Markup, html};
-use stegcluster_api::failover::{Timeline, format_ms};
+use stegcluster_api::failover::{PauseSource, Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_report::diagram;
 use stegcluster_report::frame::{self, facts};
@@ -194,19 +194,23 @@ impl Run<'_> {
     }
 }
 
-/// Returns the folded diagram of the timeline with the longest pause, or nothing if there is no
+/// Returns the diagram of the timeline with the longest pause, or nothing if there is no
 /// timeline. Each timeline comes with its name.
 fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
     // A pause without a length has not ended.
     let pause_ms = |timeline: &Timeline| timeline.times.pause_ms.unwrap_or(f64::INFINITY);
     let slowest = timelines.max_by(|(_, a), (_, b)| pause_ms(a).total_cmp(&pause_ms(b)));
     let Some((name, timeline)) = slowest else { return html! {} };
+    let band = match timeline.pause_source {
+        PauseSource::Probe => "is the pause in writes",
+        PauseSource::FirstCommit => "lasts until the new leader's first commit",
+    };
     html! {
-        details {
-            summary { "The slowest failover, step by step: " (name) }
+        section {
+            h2 { "The slowest failover, step by step: " (name) }
             p class="quiet" {
                 "Each node has a lane, which shows its role and its term. A term is a numbered period with at most "
-                "one leader. An arrow is a message between two nodes, and the shaded band is the pause in writes."
+                "one leader. An arrow is a message between two nodes, and the shaded band " (band) "."
             }
             div class="timeline" {
                 div class="scrolls" tabindex="0" { (diagram(timeline)) }

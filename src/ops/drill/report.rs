@@ -171,7 +171,7 @@ fn by_fault(iterations: &[IterationReport]) -> BTreeMap<&'static str, FaultSumma
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::failover::{Timeline, Times};
+    use stegcluster_api::failover::{PauseSource, Timeline, Times};
 
     use super::*;
     use crate::measurement::Measurement;
@@ -185,6 +185,7 @@ mod tests {
                 old_leader: "n1".parse().unwrap(),
                 times,
                 pauses: Vec::new(),
+                pause_source: PauseSource::Probe,
                 steps: Vec::new(),
                 lanes: Vec::new(),
                 arrows: Vec::new(),

@@ -595,5 +595,10 @@ fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
     let context = || file.map_or_else(|| "--for".to_owned(), Path::escaped);
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
     list.warnings.iter().for_each(|warning| output::error(warning));
+    for name in args.recipients.iter().filter(|name| name.as_str().contains(',')) {
+        output::error(&format!(
+            "\"{name}\" counts as one recipient, who gets one copy. For several, repeat --for"
+        ));
+    }
     Ok(list.recipients)
 }

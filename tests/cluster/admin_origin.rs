@@ -60,7 +60,7 @@ fn admin_requests_are_accepted_only_from_member_origins() {
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, ""));
     let policy = node.client.request("GET", "/", &[]).unwrap();
     let policy = policy.header("content-security-policy").to_owned();
-    assert!(policy.contains(page.1), "{policy}");
+    assert!(policy.contains("connect-src 'self' http:;"), "{policy}");
 
     let (status, text) = post_json(&node.client, "/admin/fail", &[page, auth], &isolate);
     assert_eq!(status, 200, "{text}");

@@ -337,8 +337,9 @@ fn demo_passes_without_its_optional_tools_and_says_so() {
     assert!(text.contains("these tools are missing: curl djpeg jpegtran."), "{text}");
 }
 
+/// A browser test plays the exercises.
 #[test]
 fn learn_raft_examples_work() {
-    assert!(examples(&blocks(LEARN_RAFT)).count() >= 12);
+    assert!(examples(&blocks(LEARN_RAFT)).count() >= 2);
     on_machines(1, &[], |machines| run_examples(machines, LEARN_RAFT));
 }

@@ -88,7 +88,7 @@ pub async fn openapi(service: Service, headers: HeaderMap, query: DescriptionQue
     static PUBLIC_GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| gzip(&public_description()));
     static PUBLIC: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &PUBLIC_GZIP));
     let file: &Asset = if query.internal { &FULL } else { &PUBLIC };
-    let policy = origin::content_security_policy(&service.status(), service.scheme());
+    let policy = origin::content_security_policy(service.scheme());
     dashboard::serve(file, &dashboard::etag(std::slice::from_ref(file)), &headers, policy)
 }
 

@@ -181,23 +181,14 @@ pub fn add_cors_headers(response: &mut Response, origin: &Origin) {
     reply::header(response, "access-control-expose-headers", EXPOSED_HEADERS);
 }
 
-/// Returns the dashboard's Content Security Policy: same-origin resources, no inline scripts, and
-/// connections only to this server and the known nodes.
-pub fn content_security_policy(status: &ClusterStatus, scheme: &str) -> String {
-    let mut nodes = String::new();
-    // Skip host names with special characters, which could inject text into the policy.
-    let plain = |node: &&NodeStatus| {
-        let mut bytes = node.ip.bytes();
-        bytes.all(|byte| byte.is_ascii_alphanumeric() || b".-:_".contains(&byte))
-    };
-    for node in status.nodes.iter().filter(plain) {
-        let ip = &node.ip;
-        let host = if ip.contains(':') { format!("[{ip}]") } else { ip.clone() };
-        nodes.push_str(&format!(" {scheme}://{host}:{}", node.http_port));
-    }
+/// Returns the dashboard's Content Security Policy: same-origin resources, and no inline scripts.
+///
+/// The page may connect to any address with the nodes' `scheme`, because members join and move while
+/// it is open. `streams.js` and `api.js` decide what goes where.
+pub fn content_security_policy(scheme: &str) -> String {
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
-         connect-src 'self'{nodes}; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+         connect-src 'self' {scheme}:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
     )
 }
 
@@ -295,13 +286,5 @@ mod tests {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
             assert_eq!(unknown_host(&headers, &status).is_some(), is_unknown, "{host}");
         }
-    }
-
-    #[test]
-    fn policy_allows_connections_to_known_nodes() {
-        let policy = content_security_policy(&status(&["10.0.0.1:8081", "[fd00::1]:8083"]), "http");
-        let directive = "connect-src 'self' http://10.0.0.1:8081 http://[fd00::1]:8083;";
-        assert!(policy.contains(directive), "{policy}");
-        assert!(!content_security_policy(&ClusterStatus::default(), "http").contains("http"));
     }
 }

@@ -585,6 +585,7 @@ async fn dashboard_has_a_strict_content_security_policy() {
     let page = send(&routes, "get", "/").await;
     let policy = page.headers()["content-security-policy"].to_str().unwrap();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
+    assert!(policy.contains("script-src 'self';") && policy.contains("connect-src 'self' http:;"));
 }
 
 #[tokio::test]

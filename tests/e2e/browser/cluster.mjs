@@ -47,8 +47,8 @@ export async function until(what, condition, wait_ms = WAIT_MS) {
  * Runs `serve --local 3`. Returns the dashboard's link with its token, and a function that stops
  * it.
  */
-export async function startLocalCluster() {
-  const child = spawn(BINARY, ["serve", "--local", "3"], { stdio: ["ignore", "pipe", "inherit"] });
+export async function startLocalCluster(flags = []) {
+  const child = spawn(BINARY, ["serve", "--local", "3", ...flags], { stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
   const stop = () => {
     child.kill("SIGINT");

@@ -1,8 +1,9 @@
 // The dashboard in a real browser, against real nodes. `make browser-test` runs it.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
+import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
@@ -10,7 +11,7 @@ import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { Cluster, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
-import { assertAccessible, close, download, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
+import { assertAccessible, close, download, drop, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
 
 const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
@@ -150,10 +151,9 @@ describe("three nodes", () => {
       await textIs(page, "#capacity-text", /The cover holds/);
       await page.fill("#embed-text", "noon");
       await page.click("#embed-generate");
-      await page.click("#embed-form summary");
-      await page.selectOption("#embed-method", "robust=true");
+      await page.check("#embed-messenger");
       await textIs(page, "#capacity-text", /survive a messenger/);
-      await page.selectOption("#embed-method", "");
+      await page.getByLabel("No, I send it as a file").check();
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
       assert.deepEqual(await page.evaluate(() => uploaded), ["photo.jpg", "photo.jpg"]);
@@ -222,8 +222,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
       await page.fill("#embed-text", "noon");
-      await page.click("#embed-form summary");
-      await page.selectOption("#embed-method", "robust=true");
+      await page.check("#embed-messenger");
       await page.fill("#embed-pass", "password1");
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /too easy to guess/);
@@ -253,7 +252,7 @@ describe("three nodes", () => {
       const names = await page.$$eval("#mark-copies li > button", (buttons) => buttons.map((button) => button.ariaLabel));
       assert.deepEqual(names, ["Download photo.press.jpg", "Download photo.legal.jpg"]);
       const { id } = (await (await fetch(`${cluster.url("n2")}/api/v1/records?for=press`)).json()).records[0];
-      assert.equal(await page.textContent(`#mark-copies [aria-label="Record ${id}"]`), `…${id.slice(-12)}`);
+      assert.equal(await page.textContent(`#mark-copies [aria-label="Details of record ${id}"]`), `…${id.slice(-12)}`);
       await textIs(page, "#mark-shown", /^The copy for press$/);
       await page.click("#mark-flip");
       await textIs(page, "#mark-shown", /^The original$/);
@@ -331,7 +330,7 @@ describe("three nodes", () => {
       await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: small });
       await textIs(page, "#capacity-text", /KiB/);
       await page.click("#embed-form summary");
-      await page.selectOption("#embed-method", "method=lsb");
+      await page.selectOption("#embed-method", "lsb");
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
       await page.waitForSelector("#shown-difference");
@@ -529,7 +528,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n2"), {}, async (page) => {
       await show(page, "records");
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 25);
-      await textIs(page, "#records-table tbody th", /^0-new$/);
+      assert.equal(await page.getAttribute("#records-table tbody button", "aria-label"), "Details of record 0-new");
       await page.click("#records-next");
       await textIs(page, "#records-page", /^Page 2$/);
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
@@ -547,7 +546,7 @@ describe("three nodes", () => {
       await page.fill("#records-search", "0-old");
       await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
       await page.selectOption("#records-since", "");
-      await page.waitForSelector('#records-table [aria-label="Record 0-old"]');
+      await page.waitForSelector('#records-table [aria-label="Details of record 0-old"]');
     });
   });
 
@@ -619,7 +618,7 @@ describe("three nodes", () => {
       await textIs(page, "#banner", /^n[23] leads\. n1 is isolated\. The next loss/);
       // The isolated n1 still forwards commands.
       await press(page, "Isolate n2", UNTIL_RESTORED);
-      await textIs(page, "#banner", /^No leader\. n1 and n2 are isolated\. Writes wait/);
+      await textIs(page, "#banner", /^No quorum\. n1 and n2 are isolated\..* Writes fail/);
       // n3 has no quorum either, but it knows more than the isolated nodes.
       await textIs(page, "#live", /^live from n3$/);
       assert.ok(await page.isHidden('[aria-label="Restore n3"]'));
@@ -656,13 +655,34 @@ describe("three nodes", () => {
       assert.equal(await total(), before);
 
       // Cancel a second load test, of which all requests fail.
-      await page.route("**/api/commit", (route) => route.abort());
+      await page.route("**/api/commit", (route) => route.fulfill({ status: 400 }));
       await page.fill("#bench-amount", "60");
       await page.click("#bench-start");
       await textIs(page, "#bench-now", /^0 ok, \d{2,} failed/);
       await page.click("#bench-cancel");
       await textIs(page, "#bench-outcome h2", /^Cancelled$/);
       assert.match(await page.textContent("#bench-outcome dl"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
+    });
+  });
+
+  test("a load repeats a failed request on another node, with the same key", async () => {
+    await withPage(`${cluster.url("n3")}/#/load`, {}, async (page) => {
+      const leader = await healthyLeader(page);
+      const nodesByKey = new Map();
+      page.on("request", (request) => {
+        const key = request.headers()["idempotency-key"];
+        if (key) nodesByKey.set(key, (nodesByKey.get(key) ?? new Set()).add(new URL(request.url()).port));
+      });
+      await page.fill("#bench-amount", "60");
+      await page.click("#bench-start");
+      await textIs(page, "#bench-now", /^[1-9]\d* ok/);
+      await cluster.kill(leader);
+      await until("a request that went to two nodes", () => [...nodesByKey.values()].some((nodes) => nodes.size > 1));
+      await textIs(page, "#banner", new RegExp(`^(?!${leader})n\\d leads`));
+      cluster.run(leader);
+      await healthyLeader(page);
+      await page.click("#bench-cancel");
+      await textIs(page, "#bench-outcome dl", /ok, 0 failed, [1-9]\d* retried/);
     });
   });
 
@@ -886,7 +906,7 @@ describe("serve --local 3", () => {
     await withPage(local.link, { width: 1280, height: 720, colorScheme: "dark" }, async (page) => {
       const old = await healthyLeader(page);
       await press(page, `Crash ${old}`);
-      await textIs(page, "#replay-picture", /Elected after [\d.]+ ms\. Writes paused for [\d.]+ ms.*crashes.*has caught up/s);
+      await textIs(page, "#replay-picture", /Elected after [\d.]+ ms\. First commit after [\d.]+ ms.*crashes.*has caught up/s);
       assert.ok(await page.isHidden(".veil"));
       await page.click("#replay-next");
       await textIs(page, "#replay-time", /^Step 1 of \d+, at 0\.0 ms$/);
@@ -915,13 +935,136 @@ describe("serve --local 3", () => {
   });
 });
 
+test("the six exercises of the lesson keep their promises", async (context) => {
+  const local = await startLocalCluster(["--solo-after", "never"]);
+  context.after(() => local.stop());
+  await withPage(local.link, {}, async (page) => {
+    const entries = (node) => page.$$eval(`#nodes [data-node=${node}] .entry`, (boxes) => boxes.map((box) => box.ariaLabel));
+    const lastIndex = async (node) => Number(/^index (\d+)/.exec((await entries(node)).at(-1))[1]);
+    const cell = (node, label) => page.textContent(`#nodes [data-node=${node}] [data-label=${label}]`);
+    const others = (node) => ["n1", "n2", "n3"].filter((other) => other !== node);
+    const equalLogs = () => until("equal logs", async () => new Set([await entries("n1"), await entries("n2"), await entries("n3")].map(String)).size === 1);
+    const write = async (node, outcome) => {
+      await page.getByRole("button", { name: `Write to ${node}` }).click();
+      await textIs(page, "#writes li", new RegExp(`to ${node}: ${outcome}`));
+    };
+
+    let leader = await healthyLeader(page);
+    await page.locator("#ring-legend").getByText("Heartbeat").waitFor();
+    await equalLogs();
+
+    const before = await lastIndex(leader);
+    const [follower] = others(leader);
+    await write(follower, "committed");
+    await until("one more committed entry", async () => (await entries(leader)).at(-1).match(`^index ${before + 1}, term \\d+, committed`));
+    await equalLogs();
+
+    await press(page, `Freeze ${follower}`, "10000");
+    await textIs(page, "#banner", new RegExp(`${follower} is frozen`));
+    await write(leader, "committed");
+    await until("a shorter log", async () => (await lastIndex(leader)) === (await lastIndex(follower)) + 1);
+    leader = await healthyLeader(page);
+    await equalLogs();
+
+    const term = Number(await cell(leader, "Term"));
+    await press(page, `Crash ${leader}`);
+    await textIs(page, "#replay-picture", /First commit after.*crashes.*has caught up/s);
+    const crashed = leader;
+    leader = await healthyLeader(page);
+    assert.ok(leader !== crashed && Number(await cell(leader, "Term")) > term);
+    assert.equal(await cell(crashed, "Role"), "Follower");
+    const colour = (selector, property) => page.$eval(selector, (element, property) => getComputedStyle(element)[property], property);
+    assert.equal(await colour(".diagram .span.leader", "fill"), await colour(".ring-node.leader", "backgroundColor"));
+
+    await press(page, `Isolate ${leader}`, UNTIL_RESTORED);
+    await until("two leaders", async () => (await page.locator("#nodes .pill.leader").count()) === 2);
+    await until("an uncommitted entry", async () => /not committed/.test((await entries(leader)).at(-1)));
+    await textIs(page, "#writes li", new RegExp(`to ${leader}: unknown.*no_quorum.*did not find it`));
+    await page.getByRole("button", { name: `Restore ${leader}` }).click();
+    leader = await healthyLeader(page);
+    await equalLogs();
+
+    for (const node of others(leader)) {
+      await press(page, `Isolate ${node}`, UNTIL_RESTORED);
+      await textIs(page, `#nodes [data-node=${node}]`, /isolated/);
+    }
+    await textIs(page, "#banner", new RegExp(`^No quorum\\..*${leader} still has the role of leader, but cannot commit\\. Writes fail`));
+    await write(leader, "unknown.*no_quorum");
+    await assertAccessible(page, "a write without a quorum");
+    await show(page, "records");
+    await textIs(page, "#records-total", /possibly stale/);
+    await show(page, "cluster");
+    await page.getByRole("button", { name: `Restore ${others(leader)[0]}` }).click();
+    await textIs(page, "#banner", /^n\d leads/);
+    await write((await page.textContent("#banner")).slice(0, 2), "committed");
+    await textIs(page, "#writes li:last-child", /unknown.*A later read/);
+  });
+});
+
+test("a page that was opened before the invitations shows the next leader", async (context) => {
+  const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
+  const ports = await freePorts(6);
+  const nodes = [];
+  context.after(async () => {
+    for (const node of nodes) if (node.kill("SIGKILL")) await once(node, "exit");
+    await rm(dir, { recursive: true, force: true });
+  });
+  const serve = (index, flags) => {
+    const addresses = [`--listen=127.0.0.1:${ports[index]}`, `--raft-listen=127.0.0.1:${ports[index + 3]}`, `--data-dir=${dir}/${index}`];
+    nodes.push(spawn(process.env.STEGCLUSTER, ["serve", ...flags, ...addresses], { stdio: "ignore" }));
+  };
+  serve(0, ["--init"]);
+  await until("n1 to serve", async () => (await fetch(`http://127.0.0.1:${ports[0]}/readyz`)).ok);
+  await withPage(`http://127.0.0.1:${ports[0]}/#/cluster`, {}, async (page) => {
+    await textIs(page, "#banner", /^n1 is healthy/);
+    for (const index of [1, 2]) {
+      const line = execFileSync(process.env.STEGCLUSTER, ["members", "invite", `n${index + 1}`, `--servers=127.0.0.1:${ports[0]}`], { encoding: "utf8", stdio: "pipe" });
+      serve(index, /stegcluster serve (.*)/.exec(line)[1].split(" "));
+    }
+    await textIs(page, "#banner", /All 3 nodes healthy\. The cluster survives/);
+    await until("a stream to each node", async () => !(await page.textContent("#unreached")));
+    nodes[0].kill("SIGKILL");
+    await textIs(page, "#banner", /^n[23] leads\. n1 is down/);
+  });
+});
+
+test("a printed report of a drill has the diagram of a failover", async (context) => {
+  const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
+  context.after(() => rm(dir, { recursive: true, force: true }));
+  execFileSync(process.env.STEGCLUSTER, ["failover-drill", "--local=3", "--iterations=1", "--report=drill.html"], { cwd: dir, stdio: "pipe" });
+  await withPage(`file://${dir}/drill.html`, {}, async (page) => {
+    await assertAccessible(page, "the report of a drill");
+    await page.emulateMedia({ media: "print" });
+    assert.ok(await page.isVisible("svg.diagram"));
+    assert.ok(await page.getByRole("heading", { name: "The slowest failover" }).isVisible());
+  });
+});
+
+test("in solo mode no node is shown as the leader of the cluster, and the page looks for an unknown write", async (context) => {
+  const local = await startLocalCluster([]);
+  context.after(() => local.stop());
+  await withPage(local.link, {}, async (page) => {
+    const leader = await healthyLeader(page);
+    const followers = ["n1", "n2", "n3"].filter((node) => node !== leader);
+    for (const node of followers) {
+      await press(page, `Isolate ${node}`, UNTIL_RESTORED);
+      await textIs(page, `#nodes [data-node=${node}]`, /isolated/);
+    }
+    await page.getByRole("button", { name: `Write to ${leader}` }).click();
+    await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, so each leads only itself\./);
+    assert.equal(await page.locator("#nodes .pill.leader, .ring-node.leader").count(), 0);
+    await page.getByRole("button", { name: `Restore ${followers[0]}` }).click();
+    await textIs(page, "#writes li", /unknown.*A later read/);
+  });
+});
+
 test("a node in solo mode embeds and extracts without records, and does not mark", async (context) => {
   const cluster = await Cluster.start(3, { only: 1 });
   context.after(() => cluster.stop());
   await until("n1 to be in solo mode", async () => (await cluster.status("n1")).nodes.some((node) => node.mode === "solo"));
   await withPage(cluster.url("n1"), {}, async (page) => {
-    await textIs(page, "#banner", /^n1 leads, in solo mode\. n2 and n3 are down\. Embed and Extract work, but make no records\.$/);
-    await textIs(page, "#nodes [data-node=n1]", /Leaderhealthy/);
+    await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. n1 is in solo mode, so it leads only itself\. Embed and Extract work, but make no records\.$/);
+    await textIs(page, "#nodes [data-node=n1]", /Leader, solohealthy/);
     assert.equal(await page.locator(".faults:visible").count(), 1, "a node that never started has no menu");
     assert.ok(await fitsWindow(page));
     await show(page, "embed");
@@ -975,7 +1118,7 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
       await page.waitForSelector("#mark-summary");
     }
     const listed = (expected) =>
-      page.waitForFunction((expected) => Array.from(document.querySelectorAll("#records-table td.name"), (cell) => cell.textContent).join(" ") === expected, expected);
+      page.waitForFunction((expected) => Array.from(document.querySelectorAll("#records-table .name"), (cell) => cell.textContent).join(" ") === expected, expected);
     await show(page, "records");
     await listed("anna photo.jpg bob <b>Launch anna photo.png");
     await page.setInputFiles("#records-image", png);
@@ -1072,7 +1215,7 @@ describe("batches and formats", () => {
       page.setDefaultTimeout(90_000);
       await show(page, "mark");
       const before = await total();
-      const images = [{ ...png, name: "Grün:1.png" }, { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
+      const images = [{ ...png, name: "Grün_1.png" }, { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
       await page.setInputFiles("#mark-image input", [images[0], fakeImage("notes.jpg"), images[1]]);
       await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
@@ -1241,11 +1384,11 @@ describe("batches and formats", () => {
       await show(page, "mark");
       await page.setInputFiles("#mark-image input", heic);
       await page.fill("#mark-names", "anna");
-      await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\. 1 has a warning\.$/);
+      await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\.$/);
       await textIs(page, "#mark-copies", /weak watermark/);
       await textIs(page, "#mark-warnings", /^phone\.heic: The watermark is weak; set Format to PNG\.$/);
       await textIs(page, "#mark-figure", /cannot show the original/);
-      assert.ok((await page.isHidden("#mark-flip")) && (await page.isHidden("#mark-image img")) && (await page.isVisible("#mark-after")));
+      assert.ok((await page.isHidden("#mark-flip")) && (await page.isVisible("#mark-after")));
 
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", heic);
@@ -1401,9 +1544,11 @@ describe("batches and formats", () => {
     });
   });
 
-  test("a single node shows no faults and no Raft", async () => {
+  test("a single node opens at Mark, and shows no banner, no faults and no Raft", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
+      await page.waitForSelector("#view-mark:not([hidden])");
       await textIs(page, "#banner", /^n1 is healthy/);
+      assert.ok(await page.isHidden("#banner"));
       for (const view of ["cluster", "load"]) {
         await show(page, view);
         assert.doesNotMatch(await page.innerText("body"), /lead|term|\blog\b|quorum|failover|crash/i);
@@ -1419,14 +1564,62 @@ describe("batches and formats", () => {
     for (const name of [...images, ".DS_Store", "._0.jpg", "0.xmp"]) await writeFile(path.join(folder, name), name);
     await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
       await fakeMarking(page);
-      const { x, y } = await page.locator("#mark-image").boundingBox();
-      const session = await page.context().newCDPSession(page);
-      const drag = { x: x + 20, y: y + 20, data: { items: [], files: [folder], dragOperationsMask: 1 } };
-      for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, ...drag });
+      await drop(page, "#mark-image", folder);
       await textIs(page, "#mark-image .drop-name", /^102 files, .*Skipped 0\.xmp: not an image$/);
       await page.fill("#mark-names", "anna");
       await mark(page, /^Marked 102 of 102 copies/);
       assert.equal(unzip((await download(page, "#mark-copies li > button")).bytes).size, 102);
+    });
+  });
+
+  test("the page and the command give one folder the same paths and recipients", async () => {
+    const folder = path.join(cluster.dir, "wedding");
+    const out = path.join(cluster.dir, "delivery");
+    const list = path.join(cluster.dir, "list.csv");
+    const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, [...args, "--servers", new URL(cluster.url("n1")).host], { stdio: "pipe" });
+    const files = { "Church/IMG_1.png": PNG_COVER, "Party: late/IMG_1.png": PNG_COVER, "no extension": PNG_COVER, "1.JPG": COVER, "1.NEF": "II*\0", "1.xmp": "<x/>" };
+    for (const [name, content] of Object.entries(files)) {
+      await mkdir(path.dirname(path.join(folder, name)), { recursive: true });
+      await writeFile(path.join(folder, name), content);
+    }
+    await writeFile(list, "name,email\nAnna Berg,anna@example.com\n");
+    // This leaves a marked copy in the folder.
+    stegcluster("mark", path.join(folder, "Church/IMG_1.png"), "--for", "tom");
+    stegcluster("mark", "--recursive", folder, "--for-file", list, "--out", out);
+    const rows = (manifest) => String(manifest).trim().split(/\r?\n/).slice(1).map((row) => row.split(",").slice(0, 3).join()).sort();
+    const expected = rows(await readFile(path.join(out, "manifest.csv")));
+    assert.equal(expected.length, 4);
+
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await page.waitForSelector("#view-mark:not([hidden])");
+      await drop(page, "#mark-image", folder);
+      await textIs(page, "#mark-image .drop-name", /^5 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
+      await page.waitForFunction(() => [...document.querySelectorAll("#mark-photos img")].filter((image) => image.naturalWidth).length === 5);
+      await page.setInputFiles("#mark-list-file", list);
+      await textIs(page, "#mark-list", /^1 recipient/);
+      await mark(page, /^Marked 4 of 4 copies/);
+      assert.deepEqual(rows((await download(page, "#mark-manifest")).bytes), expected);
+      const paths = [...unzip((await download(page, "#mark-copies li > button")).bytes).keys()];
+      assert.deepEqual(paths.sort(), expected.map((row) => row.replace(/^[^/]*\//, "")));
+      const states = await texts(page, "#mark-photos .pill");
+      assert.deepEqual(states.filter((state) => !/^(marked|weak)/.test(state)), ["skipped: a marked copy"]);
+      await assertAccessible(page, "the thumbnails");
+
+      // The file dialog follows the same rule.
+      await page.setInputFiles("#mark-image input", ["1.JPG", "1.NEF", "1.xmp", "no extension"].map((name) => path.join(folder, name)));
+      await textIs(page, "#mark-image .drop-name", /^2 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
+    });
+  });
+
+  test("of 500 photos, only those in view are decoded", async () => {
+    await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
+      const buffer = bmp(64);
+      await page.setInputFiles("#mark-image input", Array.from({ length: 500 }, (_, number) => ({ name: `${number}.bmp`, mimeType: "image/bmp", buffer })));
+      await page.waitForSelector("#mark-photos li:first-child img[src]");
+      await page.locator("#mark-photos li:last-child").scrollIntoViewIfNeeded();
+      await page.waitForSelector("#mark-photos li:last-child img[src]");
+      assert.equal(await page.locator("#mark-photos li").count(), 500);
+      assert.ok((await page.locator("#mark-photos img[src]").count()) < 100);
     });
   });
 });

@@ -89,3 +89,11 @@ export async function healthyLeader(page) {
   const verdict = await page.waitForFunction(() => /^(n\d) leads\. All 3 nodes healthy/.exec(document.getElementById("banner").textContent)?.[1]);
   return verdict.jsonValue();
 }
+
+/** Drops the file or the folder at `path` on an element, as a file manager does. */
+export async function drop(page, selector, path) {
+  const { x, y } = await page.locator(selector).boundingBox();
+  const session = await page.context().newCDPSession(page);
+  const drag = { x: x + 20, y: y + 20, data: { items: [], files: [path], dragOperationsMask: 1 } };
+  for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, ...drag });
+}

@@ -110,7 +110,7 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
     ),
 )]
 pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpResult {
-    let policy = origin::content_security_policy(&service.status(), service.scheme());
+    let policy = origin::content_security_policy(service.scheme());
     if name == READER_NAME {
         let reader = READER.as_ref().ok_or(HttpError::NoReader(NoReader))?;
         let mut response = serve(reader, &READER_TAG, &headers, policy)?;

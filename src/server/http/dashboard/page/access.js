@@ -48,6 +48,9 @@ export function promptToken(node, reason) {
   return pendingPrompt;
 }
 
+/** Returns the token in the link that `serve` prints, or null if `text` is no such link. */
+const tokenInLink = (text) => new URLSearchParams(text.split("#")[1] ?? "").get("token");
+
 function showPrompt(node, reason) {
   const dialog = byId("token-dialog");
   const input = byId("token-input");
@@ -55,7 +58,7 @@ function showPrompt(node, reason) {
   byId("token-where").replaceChildren(
     ...(!node || state.status?.access === "tokens"
       ? ["Your operator has one for you, from the cluster’s token file."]
-      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node}. In a terminal, the node prints a link that contains the token.`]),
+      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node}. You can also paste the link that the node prints in its terminal.`]),
   );
   input.value = "";
   dialog.returnValue = "";
@@ -65,7 +68,7 @@ function showPrompt(node, reason) {
       "close",
       () => {
         const given = dialog.returnValue === "use" && input.value.trim() !== "";
-        if (given) setToken(input.value.trim());
+        if (given) setToken(tokenInLink(input.value.trim()) ?? input.value.trim());
         input.value = "";
         resolve(given);
       },
@@ -97,9 +100,9 @@ export async function waitForToken() {
 
 /** Takes the token from the link that `serve` prints, and removes it from the address bar. */
 function takeLinkToken() {
-  const given = new URLSearchParams(location.hash.slice(1)).get("token");
+  const given = tokenInLink(location.hash);
   if (!given) return;
-  history.replaceState(null, "", "#/cluster");
+  history.replaceState(null, "", "#/");
   setToken(given);
 }
 

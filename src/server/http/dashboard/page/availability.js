@@ -27,6 +27,7 @@ function show() {
   const isRecording = own.cluster_uuid !== null && !own.nodes.some((node) => node.id === own.node && node.mode === "solo");
   const situation = {
     "is-single": state.status.nodes.length === 1,
+    "is-large": state.status.nodes.length > 3,
     "is-temporary": state.status.temporary,
     "is-visitor": state.visitor !== null,
     "is-gone": isOwnNodeGone(),

@@ -2,6 +2,7 @@
 // already. This module does not use the document. Start at `Batch.run`.
 
 import { fileDigest, requestJson } from "./api.js";
+import { isFromFolder, pathOf } from "./files.js";
 import { fromBase64 } from "./image.js";
 import { sha256 } from "./sha256.js";
 import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
@@ -14,7 +15,7 @@ const stopsBatch = (error) => error.name === "AbortError" || error instanceof St
 
 /**
  * All copies that this page has stored, by their `key`, as `{key, original, type, size, record,
- * isWeak, warnings, isDownloaded}`. `original` is the name of the file that was marked.
+ * isWeak, warnings, isDownloaded}`. `original` is the path of the file that was marked.
  */
 const stored = new Map();
 
@@ -23,6 +24,10 @@ export class Batch {
   constructor(files, recipients, options) {
     this.options = options;
     this.files = files;
+    /** As with the command, a folder gives each recipient a directory, even for one image. */
+    this.isSeveral = files.length > 1 || files.some(isFromFolder);
+    /** The files of a folder that are marked copies themselves. `plan` moves them here. */
+    this.skipped = [];
     /**
      * For each recipient, `slots` has a `{file, key}` for each readable image, and `copies` the
      * finished ones.
@@ -44,6 +49,13 @@ export class Batch {
     return this.failures.reduce((sum, failure) => sum + failure.names.length, 0);
   }
 
+  /** Returns `{copies, failure, isSkipped}`: what has become of `file` so far. */
+  progressOf(file) {
+    const keys = this.rows.map((row) => row.slots.find((slot) => slot.file === file)?.key);
+    const copies = keys.map((key) => stored.get(key)).filter(Boolean);
+    return { copies, failure: this.failures.find((failure) => failure.file === file), isSkipped: this.skipped.includes(file) };
+  }
+
   /**
    * Reads the images, and finds the copies that exist already. Calls `onFile` before each image.
    */
@@ -55,11 +67,16 @@ export class Batch {
       onFile(file);
       const digest = await fileDigest(file).catch((error) => this.addFailure(file, this.rows, error));
       if (!digest) continue;
+      if (isFromFolder(file) && (await isMarkedCopy(digest, signal))) {
+        this.skipped.push(file);
+        this.files = this.files.filter((other) => other !== file);
+        continue;
+      }
       for (const row of this.rows) {
         // The key is a digest, because it outlives the page and must not reveal a name.
         // With the address, a namesake in a later list gets copies of their own.
         const { name, email } = row.recipient;
-        const key = await sha256(new Blob([JSON.stringify([digest, file.name, name, email, this.options])]));
+        const key = await sha256(new Blob([JSON.stringify([digest, pathOf(file), name, email, this.options])]));
         if (stored.has(key) && !(await isTraceable(stored.get(key), signal))) stored.delete(key);
         row.slots.push({ file, key });
         updateCopies(row);
@@ -116,7 +133,7 @@ export class Batch {
     const { image_b64, media_type, record, robustness, warnings } = response;
     const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: file.name, type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
+    stored.set(key, { key, original: pathOf(file), type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
   }
 
   /**
@@ -150,6 +167,12 @@ async function isTraceable({ record }, signal) {
     if (error.code === "not_found") return false;
     throw error;
   }
+}
+
+/** Returns true if the ledger has a marked copy with this SHA-256. */
+async function isMarkedCopy(digest, signal) {
+  const { records } = await requestJson(`/api/v1/records?image=${digest}`, { signal });
+  return records.some((record) => record.mark && record.stego_sha256 === digest);
 }
 
 function updateCopies(row) {

@@ -4,7 +4,7 @@
 
 import { byId, h } from "./dom.js";
 import { NONE, millis, number } from "./format.js";
-import { healthOf, nodeAddress, nodes, on, ownReport, roleOf, state } from "./state.js";
+import { healthOf, isSolo, nodeAddress, nodes, on, ownReport, roleOf, state } from "./state.js";
 
 const LOG_COLUMNS = 6;
 // Indexes from this one on need wider columns, so fewer of them fit.
@@ -44,6 +44,11 @@ function healthPill(node) {
   return h("span", { class: `pill ${tone}`, title: node.last_error }, health);
 }
 
+function rolePill(node, role) {
+  if (isSolo(node)) return h("span", { class: "pill warn" }, `${role}, solo`);
+  return h("span", { class: `pill ${ROLE_TONES[role] ?? ""}` }, role);
+}
+
 function row(node, indexes) {
   const role = roleOf(node);
   const ifKnown = (text) => (role ? text : NONE);
@@ -52,7 +57,7 @@ function row(node, indexes) {
     "tr",
     { role: "row", class: role ? null : "down", "data-node": node.id },
     h("th", { scope: "row", role: "rowheader" }, node.id, h("small", {}, nodeAddress(node))),
-    cell("Role", "raft", ifKnown(h("span", { class: `pill ${ROLE_TONES[role] ?? ""}` }, role))),
+    cell("Role", "raft", ifKnown(rolePill(node, role))),
     cell("Health", "", healthPill(node)),
     cell("Term", "raft n", ifKnown(number(node.term))),
     cell("Log", "raft wide", logRow(indexes.map((index) => entryBox(node, index)))),

@@ -13,8 +13,9 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 /**
  * @typedef {object} Delivery the one file that a recipient gets.
  * @property {{name, email?, directory}} recipient
- * @property {{name, copy}[]} files the finished copies, with their names.
- * @property {boolean} isZip false if the batch has one image. The delivery is then that copy.
+ * @property {{name, isRenamed, copy}[]} files the finished copies, with their paths. `isRenamed` is
+ *   true if another copy would have had the same path.
+ * @property {boolean} isZip false if one image was chosen. The delivery is then that copy.
  * @property {boolean} isComplete
  * @property {string|undefined} name undefined if no copy is finished.
  */
@@ -22,11 +23,10 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 /**
  * Returns a `Delivery` for each recipient.
  *
- * @param {{recipient, copies: {original: string, type: string}[]}[]} rows the finished copies of
- *   each recipient.
+ * @param {{rows, files, isSeveral}} batch Its `rows` have the finished copies of each recipient.
  */
-export function deliveries(rows, imageCount) {
-  if (imageCount > 1) return rows.map((row) => zipDelivery(row, imageCount));
+export function deliveries({ rows, files, isSeveral }) {
+  if (isSeveral) return rows.map((row) => zipDelivery(row, files.length));
   const finished = rows.filter((row) => row.copies.length);
   const names = uniqueNames(finished.map(({ recipient, copies }) => copyName(copies[0], `.${safeName(recipient.name)}`)));
   const nameOf = new Map(finished.map((row, index) => [row, names[index]]));
@@ -37,8 +37,9 @@ export function deliveries(rows, imageCount) {
 }
 
 function zipDelivery({ recipient, copies }, imageCount) {
-  const names = uniqueNames(copies.map((copy) => copyName(copy, "")));
-  const files = copies.map((copy, index) => ({ name: names[index], copy }));
+  const wanted = copies.map((copy) => copyName(copy, ""));
+  const names = uniqueNames(wanted);
+  const files = copies.map((copy, index) => ({ name: names[index], isRenamed: !names[index].startsWith(`${wanted[index].stem}.`), copy }));
   const isComplete = copies.length === imageCount;
   const name = copies.length ? `${recipient.directory}${isComplete ? "" : ".INCOMPLETE"}.zip` : undefined;
   return { recipient, files, isZip: true, isComplete, name };
@@ -49,27 +50,27 @@ function zipDelivery({ recipient, copies }, imageCount) {
 const safeName = (name) => [...name.normalize()].slice(0, RECIPIENT_CHARS_MAX).join("").replace(/[^\p{L}\p{N}\-_.@+]/gu, "_");
 
 /**
- * Returns the original's name as `{stem, extension}`, with `suffix` and the extension of the copy's
+ * Returns the original's path as `{stem, extension}`, with `suffix` and the extension of the copy's
  * format.
  */
 function copyName({ original, type }, suffix) {
-  const portable = original.normalize().replace(/[\p{Cc}/\\:*?"<>|]/gu, "_");
-  const [, base, oldExtension = ""] = /^\.*(.*?)(?:\.([^.]*))?$/s.exec(portable);
+  const safe = original.replace(/[\p{Cc}\\]/gu, "_");
+  const [, folders = "", base, oldExtension = ""] = /^(.*\/)?(.*?)(?:\.([^.]*))?$/s.exec(safe);
   const chars = [...(base || "image")];
   while (new TextEncoder().encode(chars.join("") + suffix).length > STEM_BYTES_MAX) chars.pop();
   const extensions = type === "image/jpeg" ? ["jpg", "jpeg", "jpe", "jfif"] : [type.replace("image/", "")];
   const extension = extensions.includes(oldExtension.toLowerCase()) ? oldExtension : extensions[0];
-  return { stem: chars.join("") + suffix, extension };
+  return { stem: folders + chars.join("") + suffix, extension };
 }
 
 /** Returns file names that differ even if case is ignored. Only a repeated name gets a number. */
 function uniqueNames(wanted) {
-  const reserved = new Set(wanted.map(({ stem, extension }) => `${stem}.${extension}`.toUpperCase()));
+  const reserved = new Set(wanted.map(({ stem, extension }) => `${stem}.${extension}`.normalize().toUpperCase()));
   const taken = new Set();
   return wanted.map(({ stem, extension }) => {
     for (let number = 1; ; number += 1) {
       const name = number === 1 ? `${stem}.${extension}` : `${stem}-${number}.${extension}`;
-      const folded = name.toUpperCase();
+      const folded = name.normalize().toUpperCase();
       if (taken.has(folded) || (number > 1 && reserved.has(folded))) continue;
       taken.add(folded);
       return name;

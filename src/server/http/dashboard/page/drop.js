@@ -2,32 +2,9 @@
 // files sends an `input` event to its form.
 
 import { h, setText } from "./dom.js";
+import { filesBelow, hasImageName, isImage, skipReason } from "./files.js";
 import { showImage } from "./image.js";
 import { bytes, plural, shortList } from "./format.js";
-
-/** A browser tells the type by the name. If that says nothing, the node looks at the content. */
-const mayBeImage = (file) => /^(image\/|application\/(pdf|octet-stream)$|$)/.test(file.type);
-/**
- * A folder also has sidecar files and caches, which have no type either. So there the name decides.
- */
-const IMAGE_NAME = /\.(avif|bmp|gif|hei[cf]|jfif|jpe?g?|jxl|png|tiff?|webp)$/i;
-
-/**
- * Returns the files in a dropped `FileSystemEntry` and in its subfolders, except for hidden ones.
- */
-async function filesBelow(entry) {
-  if (entry.isFile) return [await new Promise((resolve, reject) => entry.file(resolve, reject))];
-  const reader = entry.createReader();
-  const children = [];
-  // Each call returns only a part of the entries.
-  for (;;) {
-    const part = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
-    if (!part.length) break;
-    children.push(...part.filter(({ name }) => !name.startsWith(".")));
-  }
-  children.sort((a, b) => a.name.localeCompare(b.name));
-  return (await Promise.all(children.map(filesBelow))).flat();
-}
 
 export class DropZone {
   /**
@@ -47,7 +24,8 @@ export class DropZone {
     };
     const label = `Remove ${zone.querySelector(".drop-title").textContent.toLowerCase()}`;
     zone.append(h("button", { type: "button", class: "remove", "aria-label": label, click: remove }, "×"));
-    this.input.addEventListener("input", () => this.read());
+    // A `CustomEvent` comes from `announce`, and any other one from the file dialog.
+    this.input.addEventListener("input", (event) => event instanceof CustomEvent || this.take([...this.input.files]));
     zone.addEventListener("dragover", () => zone.classList.add("over"));
     for (const end of ["dragleave", "drop"]) zone.addEventListener(end, () => zone.classList.remove("over"));
     zone.addEventListener("drop", (event) => this.accept(event.dataTransfer));
@@ -63,7 +41,12 @@ export class DropZone {
     const transfer = new DataTransfer();
     for (const file of files) transfer.items.add(file);
     this.input.files = transfer.files;
-    this.input.dispatchEvent(new Event("input", { bubbles: true }));
+    this.take(files);
+    this.announce();
+  }
+
+  announce() {
+    this.input.dispatchEvent(new CustomEvent("input", { bubbles: true }));
   }
 
   /** Takes the files and folders of a `DataTransfer`. */
@@ -76,15 +59,12 @@ export class DropZone {
     if (!folders.length) return this.set(files);
     this.empty("Reading the folder…");
     const emptied = this.files;
-    const found = await Promise.all(folders.map(filesBelow)).then((lists) => lists.flat(), () => null);
+    const found = await Promise.all(folders.map((folder) => filesBelow(folder))).then((lists) => lists.flat(), () => null);
     // The user has chosen other files meanwhile.
     if (this.files !== emptied) return;
     if (!found) return this.empty("This browser cannot read the folder, so choose its files");
-    const isImage = (file) => file.type.startsWith("image/") || IMAGE_NAME.test(file.name);
-    const images = [...files.filter(mayBeImage), ...found.filter(isImage)];
-    if (!images.length) return this.empty("The folder has no images");
-    this.set(images);
-    this.describe([...files, ...found].filter((file) => !images.includes(file)));
+    if (!files.length && !found.length) return this.empty("The folder is empty");
+    this.set([...files, ...found]);
   }
 
   empty(reason) {
@@ -92,11 +72,27 @@ export class DropZone {
     setText(this.zone.querySelector(".drop-name"), reason);
   }
 
-  read() {
-    const chosen = [...this.input.files];
-    this.files = this.input.multiple ? chosen.filter(mayBeImage) : chosen;
-    this.zone.classList.toggle("filled", this.files.length > 0);
-    this.describe(chosen.filter((file) => !this.files.includes(file)));
+  /**
+   * Keeps the `chosen` files, or only the images if the zone takes several. An image with an unusual
+   * name is added a moment later, because its content must be read.
+   */
+  async take(chosen) {
+    this.show(this.input.multiple ? chosen.filter(hasImageName) : chosen, chosen);
+    const byName = this.files;
+    if (byName.length === chosen.length) return;
+    const areImages = await Promise.all(chosen.map(isImage));
+    const images = chosen.filter((_, index) => areImages[index]);
+    // The user may have chosen other files meanwhile.
+    if (this.files !== byName || images.length === byName.length) return;
+    this.show(images, chosen);
+    this.announce();
+  }
+
+  show(files, chosen) {
+    this.files = files;
+    this.zone.classList.toggle("filled", files.length > 0);
+    const kept = new Set(files);
+    this.describe(chosen.filter((file) => !kept.has(file)));
     const preview = this.zone.querySelector("img");
     if (!preview) return;
     preview.hidden = true;
@@ -107,7 +103,9 @@ export class DropZone {
     const { files } = this;
     const size = files.reduce((sum, file) => sum + file.size, 0);
     const chosen = files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : this.hint;
-    const names = shortList(skipped.map((file) => file.name));
-    setText(this.zone.querySelector(".drop-name"), skipped.length ? `${chosen}. Skipped ${names}: not an image` : chosen);
+    // Nobody misses a hidden file, such as `.DS_Store`.
+    const visible = skipped.filter((file) => !file.name.startsWith("."));
+    const sentence = (reason) => `Skipped ${shortList(visible.filter((file) => skipReason(file) === reason).map((file) => file.name))}: ${reason}`;
+    setText(this.zone.querySelector(".drop-name"), [chosen, ...[...new Set(visible.map(skipReason))].map(sentence)].join(". "));
   }
 }

@@ -38,16 +38,20 @@ let embedId = newId();
 /** Returns the chosen file, or else the typed message as a file, or null. */
 const secretFile = () => secret.file ?? (typed.value ? new File([typed.value], "message.txt") : null);
 const isEncrypted = () => form.elements.passphrase.value !== "";
-/**
- * Returns the fields of a request that the menu of methods stands for: `method` and `bits`, or
- * `robust`.
- */
-const methodFields = () => Object.fromEntries(new URLSearchParams(form.elements.method.value));
+const isRobust = () => form.elements.robust.value === "true";
+/** Returns the method that the user has chosen, or an empty string. A robust secret has its own. */
+const chosenMethod = () => (isRobust() ? "" : form.elements.method.value);
+
+/** Adapts the form to the answer about a messenger. */
+function showRobustness() {
+  form.elements.method.disabled = isRobust();
+  setText(byId("embed-pass-note"), isRobust() ? "needed for a messenger; encrypts the secret" : "optional; encrypts the secret");
+}
 
 // ---- Capacity ----
 
 function defaultCapacity() {
-  const query = methodFields().robust ? "robust=true" : "encrypted=true";
+  const query = isRobust() ? "robust=true" : "encrypted=true";
   if (!defaultCapacities.has(query)) {
     defaultCapacities.set(query, requestJson(`/api/v1/capacity?${query}`));
     defaultCapacities.get(query).catch((error) => error.isTransient && defaultCapacities.delete(query));
@@ -65,7 +69,7 @@ function capacityOfCover() {
   const body = new FormData();
   body.set("cover", cover.file);
   body.set("encrypted", "true");
-  if (methodFields().robust) body.set("robust", "true");
+  if (isRobust()) body.set("robust", "true");
   const capacity = requestJson("/api/v1/capacity", { method: "POST", body });
   capacity.catch((error) => {
     if (error.isTransient && coverCapacity === capacity) coverCapacity = null;
@@ -85,9 +89,10 @@ function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
 function describeCapacity(capacity) {
   // Only a secret with a passphrase gains from the method `adaptive`.
   const automatic = capacity.method === "adaptive" && !isEncrypted() ? "lsb" : capacity.method;
-  const { method = automatic, bits = 1, robust } = methodFields();
+  const method = chosenMethod() || automatic;
+  const robust = isRobust();
   if (robust && !capacity.robust) return h("p", {}, `At most ${bytes(ROBUST_BYTES_MAX)} survive a messenger, and less in a small photo. Embed tests whether yours does.`);
-  const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === Number(bits));
+  const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === 1);
   if (!chosen) return note("warn", `The method ${method} cannot use this cover.`);
   const size = secretFile()?.size ?? 0;
   const holds = bytes(chosen.capacity_bytes);
@@ -95,7 +100,7 @@ function describeCapacity(capacity) {
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
   if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node uses more bits per sample, or a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
-  const fallsBack = !robust && method === "jpeg" && !form.elements.method.value && !isEncrypted() && size <= asPng?.capacity_bytes;
+  const fallsBack = !robust && method === "jpeg" && !chosenMethod() && !isEncrypted() && size <= asPng?.capacity_bytes;
   if (fallsBack) return note("warn", `${bytes(size)} exceed the ${holds} of a JPEG, so the result will probably be a PNG.`);
   return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
 }
@@ -128,7 +133,7 @@ function generatePassphrase() {
 async function embed({ signal, progress, show }) {
   progress("Embedding the file…");
   const body = new FormData();
-  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", ...methodFields() };
+  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", method: chosenMethod(), robust: form.elements.robust.value };
   for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
   const send = () => requestJson("/api/v1/embed", { method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
   const response = await send().catch((error) => {
@@ -196,7 +201,7 @@ async function compare(original, stego, { changes: found, cover_info }, signal) 
 
 function submit() {
   if (!secretFile()) outcome.reject("Choose a file or type a message first.", form.elements.file);
-  else if (methodFields().robust && !isEncrypted()) outcome.reject("A robust secret needs a passphrase.", form.elements.passphrase);
+  else if (isRobust() && !isEncrypted()) outcome.reject("A secret for a messenger needs a passphrase. Type one, or press Generate.", form.elements.passphrase);
   else outcome.run("embed the file", embed);
 }
 
@@ -214,9 +219,12 @@ export function startEmbed() {
   });
   form.addEventListener("input", () => {
     embedId = newId();
+    showRobustness();
     showCapacity();
   });
   onShown("embed", showCapacity);
+  // A browser may restore the answer after a reload.
+  onShown("embed", showRobustness);
   byId("embed-generate").addEventListener("click", generatePassphrase);
   const builtIn = new Outcome(byId("built-in"));
   form.querySelector("details").addEventListener("toggle", ({ target }) => {

@@ -1,12 +1,13 @@
 // The menu on each node of the diagram: it injects a fault, ends one, or transfers leadership. A
 // command goes to the own node, which forwards it. Start at `faultMenu`.
 
-import { newId, request } from "./api.js";
+import { request } from "./api.js";
 import { confirm } from "./confirm.js";
 import { byId, h } from "./dom.js";
 import { Outcome } from "./outcome.js";
 import { roleOf, state, workingLeader } from "./state.js";
 import { isOwnNodeGone, ownNode, reachable } from "./streams.js";
+import { sendWrite } from "./writes.js";
 
 const outcome = new Outcome(byId("fault-outcome"));
 
@@ -46,15 +47,6 @@ function sendAdmin(action, path, body, done = () => {}) {
   });
 }
 
-/**
- * Gives an isolated leader an entry that it cannot commit. It accepts one only until it notices its
- * isolation.
- */
-function sendTestWrite(node) {
-  // The write is meant to fail. If it succeeds, its test record expires.
-  request("/api/commit", { method: "POST", node, headers: { "X-Test-Run": newId() } }).catch(() => {});
-}
-
 async function inject(action, node) {
   const { name, text, field, seconds } = FAULTS[action];
   const options = seconds.map((s) => [String(s * 1000), `${s} s`]);
@@ -62,15 +54,16 @@ async function inject(action, node) {
   // Restore.
   const isWatched = action === "isolate" && reachable().includes(node);
   if (isWatched) options.push(["", "until it is restored"]);
+  // An isolated leader accepts an entry only until it notices its isolation. A person cannot click that fast.
   const getsWrite = isWatched && state.leader.id === node;
-  const more = getsWrite ? " This page then sends it one test write. Watch that entry in the log." : "";
+  const more = getsWrite ? " This page then sends it one write at once. Watch that entry in the log." : "";
   // The nodes of a temporary cluster are supervised.
   const hasChoice = action !== "crash" || !state.status.temporary;
   const chosen = await confirm({ title: `${name} ${node}?`, text: text(node) + more, action: `${name} ${node}`, options: hasChoice ? options : [] });
   if (chosen === null) return;
   const body = { action, node };
   if (chosen) body[field] = Number(chosen);
-  sendAdmin(`${action} ${node}`, "/admin/faults", body, () => getsWrite && sendTestWrite(node));
+  sendAdmin(`${action} ${node}`, "/admin/faults", body, () => getsWrite && sendWrite(node));
 }
 
 async function transfer(node) {

@@ -13,6 +13,10 @@ import { millis, number, rate } from "./format.js";
 const NODE_COLORS = ["--c1", "--c2", "--c3", "--c4", "--c5", "--c6", "--c7"];
 const TICK_MS = 250;
 const END_TIMEOUT_MS = 2000;
+// A request is repeated for this long. That outlasts an election, and a node's wait for a commit.
+const RETRY_MS_MAX = 15_000;
+// Without a pause, a node that rejects at once would get thousands of requests per second.
+const BACKOFF_MS = 100;
 const SECRET = new Blob([new Uint8Array(1024).map((_, i) => (i * 73) % 251)]);
 
 const form = byId("bench-form");
@@ -20,55 +24,74 @@ const outcome = new Outcome(byId("bench-outcome"), { form, worksOnAnyNode: true 
 
 // ---- Requests ----
 
-/**
- * Sends a request of `run`. It fails as soon as its node is known to be down, as that of a real
- * client would.
- */
-function post(path, node, run, init) {
+/** Sends one attempt of a request. It fails as soon as its node is known to be down. */
+function post(path, { node, run }, init) {
   return request(path, { node, signal: run.signal, isLost: () => !reachable().includes(node), method: "POST", ...init });
 }
 
-const writeHeaders = (run) => ({ "Idempotency-Key": newId(), "X-Test-Run": run.id });
+const writeHeaders = ({ key, run }) => ({ "Idempotency-Key": key, "X-Test-Run": run.id });
 
-function embed(node, run) {
+function embed(attempt) {
   const body = new FormData();
   body.set("file", SECRET);
-  return post("/api/v1/embed", node, run, { body, headers: { Accept: "image/png", ...writeHeaders(run) } });
+  return post("/api/v1/embed", attempt, { body, headers: { Accept: "image/png", ...writeHeaders(attempt) } });
 }
 
-function extract(node, run, image) {
+function extract(attempt, image) {
   const body = new FormData();
   body.set("file", image);
-  return post("/api/v1/extract", node, run, { body, headers: { Accept: "application/octet-stream" } });
+  return post("/api/v1/extract", attempt, { body, headers: { Accept: "application/octet-stream" } });
 }
 
+/** Each takes an attempt: `{node, run, key}`. */
 const WORKLOADS = {
-  commit: (node, run) => post("/api/commit", node, run, { headers: writeHeaders(run) }),
+  commit: (attempt) => post("/api/commit", attempt, { headers: writeHeaders(attempt) }),
   embed,
-  extract: (node, run) => extract(node, run, run.image),
-  roundtrip: async (node, run) => extract(node, run, await (await embed(node, run)).blob()),
+  extract: (attempt) => extract(attempt, attempt.run.image),
+  roundtrip: async (attempt) => extract(attempt, await (await embed(attempt)).blob()),
 };
+
+const backOff = () => new Promise((resolve) => setTimeout(resolve, BACKOFF_MS));
+
+/**
+ * Sends one request of the client `index`, and returns the node that has served it. As in `bench`, a
+ * request that fails goes to the next node, with the same key. So it makes only one record.
+ */
+async function sendWithRetries(run, index) {
+  const key = newId();
+  const started = performance.now();
+  for (let failures = 0; ; failures += 1) {
+    const up = reachable();
+    const node = up.length ? up[(index + failures) % up.length] : state.home;
+    try {
+      await WORKLOADS[run.plan.mode]({ node, run, key });
+      return node;
+    } catch (error) {
+      const mayPassElsewhere = error.code === "unreachable" || [408, 429, 503].includes(error.status);
+      if (!mayPassElsewhere || run.signal.aborted || performance.now() - started > RETRY_MS_MAX) throw error;
+      if (failures === 0) run.retried += 1;
+      if (failures + 1 >= up.length) await backOff();
+    }
+  }
+}
 
 /**
  * Sends requests until the time or the number of requests is used up. A client stays with one node
- * while that responds, so a silent node does not stop all clients. Failed requests are not retried.
+ * while that responds, so a silent node does not stop all clients.
  */
 async function client(run, index) {
   const { plan, signal } = run;
   for (let turn = 0; !signal.aborted; turn += 1) {
     if (plan.requests ? turn >= plan.requests : performance.now() - run.started >= plan.seconds * 1000) return;
-    const up = reachable();
-    const node = up.length ? up[index % up.length] : state.home;
     const sent = performance.now();
     try {
-      await WORKLOADS[plan.mode](node, run);
+      const node = await sendWithRetries(run, index);
       run.succeeded(node, performance.now() - sent);
     } catch (error) {
       if (signal.aborted || error.name === "AbortError") return;
       run.failed += 1;
       run.lastError = error;
-      // Back off, or a node that rejects immediately would get thousands of requests per second.
-      await new Promise((resolve) => setTimeout(resolve, 100));
+      await backOff();
     }
   }
 }
@@ -77,7 +100,7 @@ class Run {
   /** @param {AbortSignal} signal cancels the run. */
   constructor(plan, signal) {
     Object.assign(this, { id: newId(), plan, signal, started: performance.now(), last: performance.now(), leader: workingLeader() });
-    Object.assign(this, { ok: 0, failed: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
+    Object.assign(this, { ok: 0, failed: 0, retried: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
   }
 
   succeeded(node, elapsed_ms) {
@@ -103,8 +126,8 @@ function makeCharts(signal) {
   const line = (label, color) => ({ label, color });
   const nodeLines = nodes().map((node, i) => line(node.id, NODE_COLORS[i % NODE_COLORS.length]));
   return {
-    rate: new TimeChart({ title: "Requests per second", lines: [{ ...line("ok/s", "--c1"), fill: true }, line("failed/s", "--bad")] }, signal),
-    latency: new TimeChart({ title: "Latency", unit: " ms", lines: [line("p50", "--c2"), line("p95", "--c3"), line("p99", "--c4")] }, signal),
+    rate: new TimeChart({ title: "Requests per second", lines: [{ ...line("ok", "--series-ok"), fill: true }, line("failed", "--series-failed")] }, signal),
+    latency: new TimeChart({ title: "Latency", unit: " ms", lines: [line("p50", "--series-p50"), line("p95", "--c7"), line("p99", "--c4")] }, signal),
     nodes: new TimeChart({ title: "Responses per second, by node", lines: nodeLines }, signal),
   };
 }
@@ -129,7 +152,7 @@ function tick(run, charts, before) {
   return { t_s, ok: run.ok, failed: run.failed, perNode: { ...run.perNode } };
 }
 
-const counts = (run) => `${number(run.ok)} ok, ${number(run.failed)} failed`;
+const counts = (run) => `${number(run.ok)} ok, ${number(run.failed)} failed, ${number(run.retried)} retried`;
 
 function report(run) {
   const now = performance.now();
@@ -140,7 +163,7 @@ function report(run) {
     ["Throughput", `${rate(run.ok / elapsed_s)}/s for ${elapsed_s.toFixed(1)} s`],
     ["Latency", `p50 ${latency(0.5)}, p95 ${latency(0.95)}, p99 ${latency(0.99)}, at most ${latency(1)}`],
     ["Longest gap", `${millis(Math.max(run.gap, now - run.last))} in which no request succeeded`],
-    ["Leader changes", nodes().length > 1 ? number(run.elections) : null],
+    ["Elections", nodes().length > 1 ? number(run.elections) : null],
   ]);
 }
 
@@ -150,7 +173,7 @@ async function sendLoad({ signal, progress, show }) {
   const run = new Run({ mode: mode.value, [unit.value]: Number(amount.value) }, AbortSignal.any([signal, cancel.signal]));
   try {
     progress("Starting…");
-    if (run.plan.mode === "extract") run.image = await (await embed(reachable()[0], run)).blob();
+    if (run.plan.mode === "extract") run.image = await (await embed({ node: reachable()[0], run, key: newId() })).blob();
     const charts = makeCharts(signal);
     const pictures = Object.values(charts).map((chart) => chart.element);
     const live = h("p", { id: "bench-now", class: "quiet n" }, counts(run));

@@ -16,6 +16,7 @@ import { startRouter } from "./router.js";
 import { startStreams } from "./streams.js";
 import { startTrace } from "./trace.js";
 import { startVerdict } from "./verdict.js";
+import { startWrites } from "./writes.js";
 
 /** The style sheet lays out a page in full screen for a projector. */
 function startProjector() {
@@ -39,8 +40,8 @@ function startControls() {
     button.addEventListener("click", () => {
       const show = input.type === "password";
       input.type = show ? "text" : "password";
-      button.setAttribute("aria-pressed", String(show));
       button.textContent = show ? "Hide" : "Show";
+      button.setAttribute("aria-label", `${button.textContent} the passphrase`);
     });
   }
 }
@@ -53,6 +54,7 @@ startAvailability();
 startCluster();
 startRing();
 startFaults();
+startWrites();
 startReplay();
 startEmbed();
 startExtract();

@@ -6,6 +6,8 @@ import { Batch } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
 import { DropZone } from "./drop.js";
+import { pathOf } from "./files.js";
+import { Gallery } from "./gallery.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { addressNote, hasRecipients, readRecipients, startRecipients } from "./recipients.js";
@@ -23,6 +25,7 @@ const ADVICE = "Send each recipient only their own file. The ZIP with everything
 const form = byId("mark-form");
 const outcome = new Outcome(byId("mark-outcome"), { form });
 const images = new DropZone(byId("mark-image"));
+const gallery = new Gallery(byId("mark-photos"));
 
 /**
  * The last batch, or null. Its copies outlast a change of the form: the same input shows them
@@ -61,18 +64,25 @@ async function runBatch(batch, show) {
   // A stray key must not end a long batch.
   form.inert = true;
   let action = "prepare the copies";
+  const chosen = batch.files;
+  const showAllProgress = () => chosen.forEach((file) => gallery.showProgress(file, batch));
+  let current = chosen[0];
   try {
     await batch.plan(stop.signal, (file) => setText(text, `Reading ${file.name}…`));
+    showAllProgress();
     await batch.run({ stop: stop.signal, abort: abort.signal }, (file, recipient) => {
+      gallery.showProgress(current, batch);
+      current = file;
       const finished = batch.copies.length + batch.failed;
-      action = `mark ${file.name} for ${recipient.name}`;
-      setText(text, `Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${file.name} for ${recipient.name}…`);
+      action = `mark ${pathOf(file)} for ${recipient.name}`;
+      setText(text, `Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${pathOf(file)} for ${recipient.name}…`);
       setAttr(bar, "value", finished / batch.total);
     });
     return null;
   } catch (error) {
     return error.name === "AbortError" ? null : errorNote(action, error);
   } finally {
+    showAllProgress();
     form.inert = false;
   }
 }
@@ -81,9 +91,9 @@ async function runBatch(batch, show) {
 
 async function result(batch, failure) {
   const { copies, total } = batch;
-  const failures = h("div", { id: "mark-failures" }, failure, ...batch.failures.map(({ file, names, error }) => errorNote(`mark ${file.name} for ${shortList(names)}`, error)));
-  if (!copies.length) return [resultHead("No copies"), summary(batch), failures];
-  const all = deliveries(batch.rows, batch.files.length);
+  const failures = h("div", { id: "mark-failures" }, failure, ...batch.failures.map(({ file, names, error }) => errorNote(`mark ${pathOf(file)} for ${shortList(names)}`, error)));
+  if (!copies.length) return [resultHead("No copies"), summary(batch), skippedNote(batch), failures];
+  const all = deliveries(batch);
   const rows = all.map((delivery) => recipientRow(delivery, batch.files.length));
   // The copies are in the browser, so they can be saved even if the node is gone.
   const downloading = new Outcome(h("div"), { worksOnAnyNode: true });
@@ -115,7 +125,7 @@ async function result(batch, failure) {
     downloading.element,
     summary(batch),
     failures,
-    h("div", { id: "mark-warnings" }, ...warningsOf(copies)),
+    h("div", { id: "mark-warnings" }, skippedNote(batch), renamedNote(all), ...warningsOf(copies)),
     h("p", { class: "quiet note" }, ADVICE),
     h("ul", { id: "mark-copies", class: "copies" }, ...rows),
     await comparison(batch),
@@ -141,6 +151,18 @@ function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount)
   return h("li", { class: copies.length > 0 && copies.every((copy) => copy.isDownloaded) ? "downloaded" : null }, line);
 }
 
+function skippedNote({ skipped }) {
+  if (!skipped.length) return null;
+  return note("warn", h("strong", {}, `${shortList(skipped.map(pathOf))}: `), "Skipped, because it is a marked copy. To mark a copy again, choose that file itself.");
+}
+
+/** Says which copies have got a number, because two images would have had the same path. */
+function renamedNote(all) {
+  const renamed = all.flatMap(({ files }) => files.filter((file) => file.isRenamed));
+  const changes = new Set(renamed.map(({ name, copy }) => `${copy.original} is called ${name}`));
+  return changes.size ? note("warn", `Several copies would have had the same path. So the copy of ${shortList([...changes])}.`) : null;
+}
+
 /** Returns a note for each different warning, with the images that it is about. */
 function warningsOf(copies) {
   const originals = new Map();
@@ -152,7 +174,7 @@ function warningsOf(copies) {
 
 function summary({ copies, total, failed }) {
   const weak = copies.filter((copy) => copy.isWeak).length;
-  const warned = copies.filter((copy) => copy.warnings.length).length;
+  const warned = copies.filter((copy) => copy.warnings.length && !copy.isWeak).length;
   const left = total - copies.length - failed;
   const parts = [
     `Marked ${number(copies.length)} of ${plural(total, "copy", "copies")}.`,
@@ -162,7 +184,7 @@ function summary({ copies, total, failed }) {
     left && `Stopped with ${number(left)} left.`,
     (failed || left) && copies.length && "Another press of Mark keeps the finished copies.",
   ];
-  let tone = weak || warned ? "warn" : "good";
+  let tone = weak || warned || !total ? "warn" : "good";
   if (failed || left) tone = "bad";
   return h("p", { id: "mark-summary", class: `message ${tone}` }, parts.filter(Boolean).join(" "));
 }
@@ -193,6 +215,7 @@ async function comparison(batch) {
 export function startMark() {
   cleanStorage();
   startRecipients();
+  form.addEventListener("input", ({ target }) => (target === images.input ? gallery.setFiles(images.files) : gallery.clearProgress()));
   addEventListener("beforeunload", (event) => {
     if (latest?.isRunning || latest?.batch.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
   });

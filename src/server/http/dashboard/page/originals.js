@@ -76,7 +76,7 @@ const pixelDigests = new WeakMap();
  * Returns the digest that a change of metadata leaves the same, or null if the node cannot read the
  * image.
  */
-async function pixelDigest(file, { signal }) {
+export async function pixelDigest(file, { signal }) {
   if (pixelDigests.has(file)) return pixelDigests.get(file);
   const body = new FormData();
   body.set("file", file);

@@ -2,24 +2,39 @@
 
 import { fileDigest, requestJson } from "./api.js";
 import { byId, code, facts, h, shortId } from "./dom.js";
+import { pixelDigest } from "./originals.js";
 import { Outcome, onSubmit, typingPause } from "./outcome.js";
 import { onShown } from "./router.js";
 import { mustReadStale } from "./streams.js";
 import { NONE, bytes, plural } from "./format.js";
 
 const PAGE = 25;
-const COLUMNS = ["Record", "Created", "For", "Title", "By", "Method", "Image"];
+const COLUMNS = ["For", "Image", "Created", "Record"];
 
 const form = byId("records-form");
 const outcome = new Outcome(byId("records-outcome"), { form });
 
 /** Returns the records that match the form, beginning after the id `after`, or with the newest. */
 async function readPage(after, signal) {
-  const { search, recipient, image, since } = form.elements;
+  const [file] = form.elements.image.files;
+  if (!file) return readMatches(null, after, signal);
+  // The copies of an original have its pixel digest, which a new rating does not change.
+  const digests = [await fileDigest(file), await pixelDigest(file, { signal })].filter(Boolean);
+  const pages = await Promise.all(digests.map((digest) => readMatches(digest, after, signal)));
+  const unique = new Map(pages.flatMap((page) => page.records).map((record) => [record.id, record]));
+  const all = [...unique.values()].sort((a, b) => b.time_ms - a.time_ms || (a.id < b.id ? 1 : -1));
+  const records = all.slice(0, PAGE);
+  const hasMore = all.length > PAGE || pages.some((page) => page.next);
+  return { ...pages[0], records, next: hasMore ? records.at(-1).id : null };
+}
+
+/** Like `readPage`, for the image with this digest, or for any image. */
+async function readMatches(digest, after, signal) {
+  const { search, recipient, since } = form.elements;
   const filters = {
     // A short id may be pasted with its ellipsis.
     q: search.value.trim().replace(/^…/, "") || recipient.value.trim(),
-    image: image.files.length && (await fileDigest(image.files[0])),
+    image: digest,
     since: since.value,
     consistency: mustReadStale() && "stale",
     limit: PAGE,
@@ -73,7 +88,7 @@ function pagerButton(id, label, cursors) {
 }
 
 function table(records) {
-  const head = h("thead", {}, h("tr", {}, ...COLUMNS.map((name) => h("th", { scope: "col", class: name === "Image" && "n" }, name))));
+  const head = h("thead", {}, h("tr", {}, ...COLUMNS.map((name) => h("th", { scope: "col" }, name))));
   return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Records" }, h("table", { id: "records-table", class: "cards" }, head, h("tbody", {}, ...records.map(row))));
 }
 
@@ -88,26 +103,30 @@ const hasImage = ({ method }) => method !== "none" && method !== "erasure";
 const recipient = ({ mark }) => mark && (mark.for ?? "(erased)");
 const erasureSummary = ({ erasure }) => erasure && `(removed ${plural(erasure.recipients.length, "name")} and ${plural(erasure.titles.length, "title")})`;
 
+const dateAndTime = (date) => date.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+
+function imageName(record) {
+  if (record.mark) return record.mark.title ?? "(no title)";
+  return erasureSummary(record) ?? (hasImage(record) ? "(an image with a hidden file)" : NONE);
+}
+
 function row(record) {
   const at = new Date(record.time_ms);
   const cell = (label, content, name = "") => h("td", { "data-label": label, class: name }, content);
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, recordButton(record)),
-    cell("Created", h("time", { datetime: at.toISOString() }, at.toLocaleString("en-GB"))),
-    cell("For", recipient(record) ?? NONE, "name"),
-    cell("Title", record.mark?.title ?? erasureSummary(record) ?? NONE, "name"),
-    cell("By", record.node),
-    cell("Method", record.method),
-    cell("Image", record.stego_bytes ? bytes(record.stego_bytes) : NONE, "n"),
+    h("th", { scope: "row", class: "name" }, recipient(record) ?? h("span", { class: "quiet" }, "no recipient")),
+    cell("Image", imageName(record), "name"),
+    cell("Created", h("time", { datetime: at.toISOString() }, dateAndTime(at))),
+    cell("Record", recordButton(record, "Details")),
   );
 }
 
 export function recordDetails(record) {
   return [
     ["Record", code(record.id)],
-    ["Created", new Date(record.time_ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" })],
+    ["Created", dateAndTime(new Date(record.time_ms))],
     ["For", recipient(record)],
     ["Title", record.mark?.title],
     ["Watermark", record.mark && code(record.mark.id)],
@@ -127,8 +146,8 @@ export function recordDetails(record) {
 /** Returns a name, and below it a text that ends with a button for the record. */
 export const recordLine = (name, text, record) => h("div", {}, h("strong", {}, name), h("p", { class: "quiet note" }, `${text}; record `, recordButton(record, shortId(record.id))));
 
-function recordButton(record, label = code(record.id)) {
-  const button = h("button", { type: "button", class: "link", "aria-label": `Record ${record.id}` }, label);
+function recordButton(record, label) {
+  const button = h("button", { type: "button", class: "link", "aria-label": `Details of record ${record.id}` }, label);
   button.addEventListener("click", () => openRecord(record));
   return button;
 }

@@ -8,6 +8,8 @@ import { nodes, on, state } from "./state.js";
 
 // When to fetch the timeline after a change. A node that is healthy again may still be catching up.
 const FETCH_DELAYS_MS = [300, 2500];
+// In a diagram that scrolls, the present step is this far down.
+const STEP_POSITION = 0.8;
 const KEYS = { ArrowLeft: -1, ArrowRight: 1 };
 
 const picture = byId("replay-picture");
@@ -37,6 +39,8 @@ function showStep(wanted) {
   setAttr(byId("replay-next"), "aria-disabled", isLast);
   setAttr(veil, "visibility", step && !isLast ? null : "hidden");
   if (step) setAttr(veil, "y", picture.querySelectorAll("g.step")[position - 1].dataset.y);
+  const share = step ? veil.y.baseVal.value / picture.firstChild.viewBox.baseVal.height : 0;
+  picture.scrollTop = share * picture.scrollHeight - picture.clientHeight * STEP_POSITION;
 }
 
 function show(next) {
@@ -52,6 +56,9 @@ function show(next) {
   const drawing = new DOMParser().parseFromString(failover.diagram, "image/svg+xml").documentElement;
   picture.replaceChildren(drawing);
   drawing.append(veil);
+  // A large diagram scrolls, so that its text stays readable.
+  drawing.style.setProperty("--width", drawing.getAttribute("width"));
+  drawing.style.setProperty("--height", drawing.getAttribute("height"));
   showStep(isSame ? position : 0);
 }
 

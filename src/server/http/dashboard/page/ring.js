@@ -5,7 +5,8 @@
 import { byId, cssColor, h, reducedMotion, setClass, setText } from "./dom.js";
 import { faultMenu } from "./faults.js";
 import { onShown } from "./router.js";
-import { healthOf, nodes, on, ownReport, roleOf } from "./state.js";
+import { healthOf, isSolo, nodes, on, ownReport, roleOf } from "./state.js";
+import { writeButton } from "./writes.js";
 import { list } from "./format.js";
 
 // The canvas has this many units in one `rem`, so the dots grow with the text.
@@ -57,7 +58,8 @@ const isCut = (from, to) => cuts.has(`${from} ${to}`);
 
 function makeNode(name) {
   const menu = faultMenu(name);
-  return { element: h("li", { class: "ring-node", "data-node": name }, h("strong", { title: name }, name), menu.element), menu };
+  const write = writeButton(name);
+  return { element: h("li", { class: "ring-node", "data-node": name }, h("strong", { title: name }, name), write, menu.element), menu, write };
 }
 
 function cutDirections({ id, cut_links }) {
@@ -73,8 +75,10 @@ function show() {
     resize();
   }
   for (const node of all) {
-    const { element, menu } = drawn.get(node.id);
-    setClass(element, `ring-node ${roleOf(node)?.toLowerCase() ?? ""}${healthOf(node) === "healthy" ? "" : " unhealthy"}`);
+    const { element, menu, write } = drawn.get(node.id);
+    write.disabled = !ownReport(node.id);
+    const role = isSolo(node) ? "solo" : (roleOf(node)?.toLowerCase() ?? "");
+    setClass(element, `ring-node ${role}${healthOf(node) === "healthy" ? "" : " unhealthy"}`);
     menu.update(node);
   }
   const unheard = all.filter((node) => node.healthy && !ownReport(node.id)).map((node) => node.id);

@@ -2,6 +2,7 @@
 // button works.
 
 import { byId, setAttr } from "./dom.js";
+import { on, state } from "./state.js";
 
 const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
 const shownListeners = new Map(VIEWS.map((view) => [view, []]));
@@ -9,10 +10,22 @@ const shownListeners = new Map(VIEWS.map((view) => [view, []]));
 /** Calls `listener` whenever `view` is shown, and by `refreshView`. */
 export const onShown = (view, listener) => shownListeners.get(view).push(listener);
 
-export const currentView = () => {
-  const name = location.hash.replace(/^#\/?/, "").split("?")[0];
-  return VIEWS.includes(name) ? name : "cluster";
-};
+/** The view for an address that names none. Null until the first status has arrived. */
+let firstView = null;
+
+const namedView = () => VIEWS.find((view) => view === location.hash.replace(/^#\/?/, "").split("?")[0]);
+
+export const currentView = () => namedView() ?? firstView ?? "cluster";
+
+/** Chooses the first view. A single node has little to show about its cluster. */
+function chooseFirstView() {
+  if (firstView) return;
+  if (state.status.nodes.length > 1) firstView = "cluster";
+  else firstView = state.visitor ? "embed" : "mark";
+  if (namedView()) return;
+  history.replaceState(null, "", `#/${firstView}`);
+  show(false);
+}
 
 function show(focus) {
   const current = currentView();
@@ -33,6 +46,7 @@ export function refreshView() {
 }
 
 export function startRouter() {
+  on("status", chooseFirstView);
   addEventListener("hashchange", () => show(true));
   // Without this, the link to `#main` would change the URL, and so the view.
   document.querySelector(".skip").addEventListener("click", (event) => {

@@ -116,6 +116,7 @@ class Stream {
       headers: token ? { Authorization: `Bearer ${token}` } : {},
       signal: this.abort.signal,
       cache: "no-store",
+      redirect: "error",
     });
     if (!response.ok) return response.status;
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

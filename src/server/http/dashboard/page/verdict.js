@@ -4,20 +4,18 @@
 import { byId, h, prose, setText } from "./dom.js";
 import { list, plural, sentence } from "./format.js";
 import { currentView } from "./router.js";
-import { healthOf, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
+import { healthOf, isSolo, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
 import { alternatives, isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
 /** The content of the verdict, as JSON. Drawing it again would take the focus from its links. */
 let shown = "";
 
-const isSolo = (node) => node.mode === "solo" && roleOf(node) !== null;
-
 const isUnencrypted = (url) => url.startsWith("http:") && !/^(127\.|localhost$|\[::1\]$)/.test(new URL(url).hostname);
 
 function headline(all) {
-  const soloLeader = all.find((node) => isSolo(node) && node.role === "Leader");
   if (workingLeader()) return `${workingLeader()} leads.`;
-  return soloLeader ? `${soloLeader.id} leads, in solo mode.` : "No leader.";
+  if (state.status.cluster_uuid) return state.status.quorum ? "No leader." : "No quorum.";
+  return all.some(isSolo) ? "No cluster yet." : "No leader.";
 }
 
 /** Returns sentences such as "n2 and n3 are down.", one for each kind of problem. */
@@ -31,12 +29,37 @@ function problems(unhealthy) {
   return [...names].map(([words, ids]) => `${list(ids)} ${ids.length > 1 ? "are" : "is"} ${words}.`);
 }
 
+/** Explains the rows that say "Leader", although those nodes cannot commit. */
+function powerlessLeaders(all) {
+  const names = all.filter((node) => roleOf(node) === "Leader" && node.id !== workingLeader() && !isSolo(node)).map((node) => node.id);
+  if (workingLeader() || !names.length) return [];
+  return [`${list(names)} still ${names.length > 1 ? "have" : "has"} the role of leader, but cannot commit.`];
+}
+
+/** Explains the rows of the nodes in solo mode. */
+function soloNodes(all) {
+  const names = all.filter(isSolo).map((node) => node.id);
+  if (!names.length) return [];
+  return [names.length > 1 ? `${list(names)} are in solo mode, so each leads only itself.` : `${names[0]} is in solo mode, so it leads only itself.`];
+}
+
 /** Returns what the cluster can still do. */
 function consequence(status) {
   if (status.nodes.some((node) => node.id === status.node && node.mode === "solo")) return "Embed and Extract work, but make no records.";
   if (!status.cluster_uuid) return "The cluster has not formed yet.";
-  if (!status.quorum) return "Writes wait until a majority of the voters reach each other.";
+  if (!status.quorum) return "Writes fail until a majority of the nodes reach each other again.";
   return status.can_lose > 0 ? `The cluster survives the loss of ${plural(status.can_lose, "node")}.` : "The next loss costs the quorum.";
+}
+
+/** The style sheet hides a good verdict on a single node. */
+function singleNodeVerdict(node, isGood) {
+  if (!isGood) {
+    const title = healthOf(node) === "healthy" ? `${node.id} cannot store records.` : problems([node])[0];
+    return { tone: "bad", title, sentences: ["It is the only node."] };
+  }
+  const title = `${node.id} is healthy.`;
+  if (warnings().length) return { tone: "warn", title, sentences: [`It has ${plural(warnings().length, "warning")}, in the view Cluster.`] };
+  return { tone: "good", title, sentences: ["It is the only node."] };
 }
 
 /** Returns `{tone, title, sentences}`. */
@@ -52,11 +75,11 @@ function verdict() {
   const all = nodes();
   const unhealthy = all.filter((node) => healthOf(node) !== "healthy");
   const isGood = status.quorum && status.healthy && !unhealthy.length && !isOwnNodeGone();
-  if (all.length === 1) return { tone: isGood ? "good" : "bad", title: problems(unhealthy)[0] ?? `${all[0].id} is healthy.`, sentences: ["It is the only node."] };
+  if (all.length === 1) return singleNodeVerdict(all[0], isGood);
   const title = headline(all);
   if (isGood) return { tone: "good", title, sentences: [`All ${all.length} nodes healthy.`, consequence(status)] };
   const health = isOwnNodeGone() ? [gone, ...problems(unhealthy.filter((node) => node.id !== state.home))] : problems(unhealthy);
-  return { tone: status.quorum || all.some(isSolo) ? "warn" : "bad", title, sentences: [...health, consequence(status)] };
+  return { tone: status.quorum || all.some(isSolo) ? "warn" : "bad", title, sentences: [...health, ...powerlessLeaders(all), ...soloNodes(all), consequence(status)] };
 }
 
 /** Returns the warnings of the own node, but not one that only says which nodes it waits for. */

@@ -1,0 +1,70 @@
+// Decides which of a user's files are images, and remembers where they were in a dropped folder. One
+// rule holds, however the files were chosen. It selects the files that `stegcluster mark` can mark.
+// The command reports a PDF or a lone RAW file as a failure, and the page lists it as skipped.
+
+const IMAGE_NAME = /\.(avif|bmp|gif|hei[cf]|hif|jfif|jpe?g?|jxl|png|tiff?|webp)$/i;
+/** `RAW_EXTENSIONS` in `cli/image/batch.rs`. Most of these files begin like a TIFF. */
+const RAW_NAME = /\.(3fr|arw|cr[23w]|dng|fff|gpr|iiq|nef|nrw|orf|pef|ra[fw]|rw[2l]|srw)$/i;
+/** macOS stores the attributes of `a.jpg` in `._a.jpg`. */
+const ATTRIBUTES_NAME = /^\._/;
+const HEAD_BYTES = 32;
+/**
+ * The first bytes, in hexadecimal, of JPEG, PNG, GIF, BMP, TIFF, WebP, JPEG XL, and HEIC or AVIF. A
+ * node reads these formats.
+ */
+const SIGNATURES = [
+  /^ffd8ff/,
+  /^89504e47/,
+  /^47494638/,
+  /^424d.{26}000000/,
+  /^(49492[ab]00|4d4d002[ab])/,
+  /^52494646.{8}57454250/,
+  /^(ff0a|0000000c4a584c20)/,
+  /^.{8}66747970(.{8})*?(68656963|68656978|6d696631|61766966)/,
+];
+
+/** Returns true if the name of `file` says that it is an image. A node checks its content. */
+export const hasImageName = (file) => IMAGE_NAME.test(file.name) && !ATTRIBUTES_NAME.test(file.name);
+
+/** Returns true if `file` is an image by its name or by its content. */
+export async function isImage(file) {
+  if (hasImageName(file)) return true;
+  if (RAW_NAME.test(file.name)) return false;
+  const head = await file.slice(0, HEAD_BYTES).arrayBuffer().catch(() => new ArrayBuffer());
+  const hex = Array.from(new Uint8Array(head), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return SIGNATURES.some((signature) => signature.test(hex));
+}
+
+/** Says why a file that is no image is skipped. */
+export function skipReason(file) {
+  if (RAW_NAME.test(file.name)) return "a RAW file";
+  return /\.pdf$/i.test(file.name) ? "convert a PDF to images first" : "not an image";
+}
+
+const pathsInFolders = new WeakMap();
+
+/** Returns the path of `file` below the folder that was dropped, or else its name. */
+export const pathOf = (file) => pathsInFolders.get(file) ?? file.name;
+
+/** Returns true if `file` was found in a folder, so that the user may not have meant it. */
+export const isFromFolder = (file) => pathsInFolders.has(file);
+
+/** Returns the files in a dropped `FileSystemDirectoryEntry`, and in its subfolders. */
+export async function filesBelow(folder, prefix = "") {
+  const reader = folder.createReader();
+  const children = [];
+  // Each call returns only a part of the entries.
+  for (;;) {
+    const part = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+    if (!part.length) break;
+    children.push(...part);
+  }
+  children.sort((a, b) => a.name.localeCompare(b.name));
+  const read = async (entry) => {
+    if (entry.isDirectory) return filesBelow(entry, `${prefix}${entry.name}/`);
+    const file = await new Promise((resolve, reject) => entry.file(resolve, reject));
+    pathsInFolders.set(file, prefix + entry.name);
+    return [file];
+  };
+  return (await Promise.all(children.map(read))).flat();
+}

@@ -1,0 +1,94 @@
+// The Write button of each node in the diagram. It makes a test record, which needs a quorum, and
+// says what has become of it. Start at `sendWrite`.
+
+import { newId, request } from "./api.js";
+import { byId, h, prose } from "./dom.js";
+import { millis, sentence } from "./format.js";
+import { on, state } from "./state.js";
+import { reachable } from "./streams.js";
+
+const WRITES_SHOWN = 2;
+/** How many times the page looks for a write whose outcome is unknown. */
+const READS_MAX = 5;
+/** A test record lives at least this long. After that, a read cannot tell whether it has existed. */
+const RECORD_LIFE_MS = 30_000;
+
+/**
+ * The last writes, the newest first. Each is `{number, node, id, outcome, detail, reads,
+ * laterRead, uncommittedAt}`. Its `outcome` is a key of `TONES`. `uncommittedAt` is when it was
+ * sent, or the later time when the cluster last had no quorum.
+ */
+let writes = [];
+let count = 0;
+/** The cluster deletes the records of a test run 40 seconds after the last one. */
+const run = newId();
+/** The term and the commit index at the last look for unknown writes. */
+let lookedAt = "";
+
+const FOUND_LATER = "unknown at first, and then committed";
+const TONES = { waiting: "", committed: "good", unknown: "warn", [FOUND_LATER]: "good", refused: "bad" };
+
+function show() {
+  const item = ({ number, node, outcome, detail, laterRead = "" }) =>
+    h("li", { class: `message ${TONES[outcome]}` }, h("strong", {}, `Write ${number} to ${node}: ${outcome}. `), ...prose(`${detail} ${laterRead}`));
+  byId("writes").replaceChildren(...writes.map(item));
+}
+
+/** Returns the `outcome` and the `detail` of a write that has failed with `error`. */
+function judge(node, error) {
+  if (error.code === "no_quorum") return { outcome: "unknown", detail: `${node} responded \`no_quorum\`. The write may still be committed later.` };
+  if (error.code === "unreachable") return { outcome: "unknown", detail: `${node} did not respond. The write may have been committed all the same.` };
+  return { outcome: error.status >= 500 ? "unknown" : "refused", detail: sentence(error.message) };
+}
+
+/** Sends one test write to `node`, and shows its outcome. Does not retry, and does not throw. */
+export async function sendWrite(node) {
+  count += 1;
+  const write = { number: count, node, id: newId(), outcome: "waiting", detail: "It needs a quorum.", reads: 0, uncommittedAt: performance.now() };
+  writes = [write, ...writes].slice(0, WRITES_SHOWN);
+  show();
+  const headers = { "Idempotency-Key": write.id, "X-Test-Run": run, "X-Durability": "quorum" };
+  const sent = performance.now();
+  try {
+    await request("/api/commit", { method: "POST", node, headers, isLost: () => !reachable().includes(node) });
+    Object.assign(write, { outcome: "committed", detail: `A quorum had it on disk after ${millis(performance.now() - sent)}.` });
+  } catch (error) {
+    Object.assign(write, judge(node, error));
+    lookedAt = "";
+  }
+  show();
+}
+
+/** Asks a node with a quorum whether it has `write`. */
+async function lookFor(write) {
+  try {
+    await request(`/api/test-runs/${run}/records/${write.id}`, { node: state.primary });
+    Object.assign(write, { outcome: FOUND_LATER, laterRead: "A later read found it, so it was committed after all." });
+  } catch (error) {
+    if (error.code !== "not_found") {
+      // The quorum has only just returned. Ask again after the next status.
+      lookedAt = "";
+    } else if (write.outcome === "unknown") {
+      write.reads += 1;
+      if (performance.now() - write.uncommittedAt < RECORD_LIFE_MS) write.laterRead = "A later read did not find it.";
+    }
+  }
+  show();
+}
+
+/** Looks for the writes with an unknown outcome, whenever a quorum has committed something. */
+function onStatus() {
+  const { quorum, term, node, nodes } = state.status;
+  const position = `${term} ${nodes.find(({ id }) => id === node)?.commit}`;
+  if (!quorum) for (const write of writes) write.uncommittedAt = performance.now();
+  if (!quorum || position === lookedAt) return;
+  lookedAt = position;
+  writes.filter(({ outcome, reads }) => outcome === "unknown" && reads < READS_MAX).forEach(lookFor);
+}
+
+/** Returns the Write button of the node `name`. */
+export const writeButton = (name) => h("button", { type: "button", class: "write", "aria-label": `Write to ${name}`, click: () => sendWrite(name) }, "Write");
+
+export function startWrites() {
+  on("status", onStatus);
+}

@@ -195,12 +195,15 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (NEGATIVE, "some requests failed"),
         ],
         "failover-drill" => &[
-            (OK, "nothing lost, nothing duplicated"),
+            (OK, "no record was lost or duplicated, and less than 1 % of the requests failed"),
             (
                 FAILED,
                 "a lost, duplicated, changed or stale record, or split brain; or the drill could not run",
             ),
-            (NEGATIVE, "nothing was lost, but the cluster did not recover"),
+            (
+                NEGATIVE,
+                "no record was lost, but 1 % or more of the requests failed, or the cluster did not recover",
+            ),
         ],
         "members" => &[(FAILED, "rejected or timed out")],
         "recover" => &[

@@ -14,6 +14,7 @@ use stegcluster_ops::drill::timeline::{IterationReport, Quantiles, TimingStats};
 use stegcluster_ops::drill::{self, DrillPlan, DrillReport, FaultKind, ProgressHooks, evidence};
 use stegcluster_ops::fleet::Fleet;
 use stegcluster_ops::health::address;
+use stegcluster_ops::load::meter::FAILED_PERCENT_MAX;
 use stegcluster_ops::measurement::TIMES;
 
 use crate::exit;
@@ -44,7 +45,11 @@ const RESULTS: &str = "Result options";
 /// The drill injects the faults in --faults in turn. Between them, it transfers leadership until
 /// every voter has been the leader during one. At the end, it reads its test records from every
 /// node, checks the operation history, and deletes the records. Ctrl-C stops the drill early, with
-/// a report. A drill that fails saves its evidence in the current directory.
+/// a report.
+///
+/// The drill fails if a record is lost, if the cluster does not recover, or if 1 % or more of its
+/// requests fail. It then saves its evidence in the current directory. The time of an election
+/// depends on the machine, so it does not change the verdict.
 ///
 /// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
 /// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).
@@ -128,12 +133,12 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     };
     let report = &outcome.report;
     print(&render(report, args.verbose));
-    let mut code = match report.verdict() {
+    let mut code = match report.verdict {
         Verdict::Unsafe => exit::FAILED,
-        Verdict::Unfinished => exit::NEGATIVE,
+        Verdict::RequestsFailed | Verdict::Unfinished => exit::NEGATIVE,
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
-    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished) {
+    if code != exit::OK {
         if let Some(Err(error)) = target.fleet.as_mut().map(Fleet::check_alive) {
             output::error(&error.to_string());
         }
@@ -287,10 +292,10 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     for problem in summary.examples.iter().chain(&summary.unfinished) {
         text += &format!("! {problem}\n");
     }
-    let verdict = match report.verdict() {
+    let verdict = match report.verdict {
         Verdict::Passed => "PASS",
         Verdict::Interrupted => "INTERRUPTED",
-        Verdict::Unfinished | Verdict::Unsafe => "FAIL",
+        Verdict::RequestsFailed | Verdict::Unfinished | Verdict::Unsafe => "FAIL",
     };
     let done = report.iterations.len();
     let planned = report.config.plan.iterations;
@@ -305,7 +310,14 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     };
     let failed = summary.counts.failed;
     if report.config.plan.clients > 0 {
-        text += &format!("{failed} of {} requests failed\n", failed + summary.counts.ok);
+        text += &format!("{failed} of {} requests failed\n", summary.counts.total());
+    }
+    if let Some(cause) = &summary.commonest_failure {
+        text += &format!("the commonest error was: {cause}\n");
+    }
+    if run_report::drill::has_more_records(report) {
+        text +=
+            &format!("{}\n", term::wrapped(run_report::drill::MORE_RECORDS, WIDTH, 0).join("\n"));
     }
     if summary.repeated_votes > 0 {
         let votes = counted(summary.repeated_votes, "vote");
@@ -320,6 +332,10 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     if elections.is_met.is_some() {
         let round_trip = format_ms(summary.round_trip_ms);
         text += &format!("{}; a round trip takes {round_trip}\n", elections.measured);
+    }
+    if report.verdict == Verdict::RequestsFailed {
+        let no_loss = if summary.acked > 0 { ", but no record was lost" } else { "" };
+        text += &format!("! {FAILED_PERCENT_MAX} % or more of the requests failed{no_loss}\n");
     }
     text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
 }

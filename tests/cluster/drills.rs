@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{command, serial_lock};
+use crate::support::{Cluster, command, serial_lock};
 
 const FAULTS: [&str; 5] = ["crash", "term", "freeze", "isolate", "transfer"];
 
@@ -41,4 +41,34 @@ fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
     for fault in FAULTS {
         assert_eq!(summary["by_fault"][fault]["iterations"], 1, "{summary:#}");
     }
+}
+
+#[test]
+fn drill_fails_if_its_requests_fail_and_says_that_no_record_was_lost() {
+    // The secret of the drill's load does not fit into this cover, so each embed fails.
+    let dir = tempfile::tempdir().unwrap();
+    let cover = dir.path().join("tiny.png");
+    image::RgbImage::new(1, 1).save(&cover).unwrap();
+    let cluster = Cluster::formed(3, &[&format!("cover={}", cover.display())]);
+    let drill = |flag: &str| {
+        let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+        let args = ["failover-drill", "--iterations=1", "--faults=transfer", &servers, flag];
+        let output = command(&args.map(str::to_owned)).current_dir(&dir).output().unwrap();
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+
+    let text = drill("--report=drill.html");
+    for part in [
+        "FAIL: 1/1 faults",
+        "but no record was lost",
+        "more records than requests",
+        "commonest error",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    let page = std::fs::read_to_string(dir.path().join("drill.html")).unwrap();
+    assert!(page.contains("failed, because too many requests failed, but no record was lost"));
+    let report: Value = serde_json::from_str(&drill("--json")).unwrap();
+    assert_eq!(report["verdict"], "requests_failed", "{report:#}");
 }

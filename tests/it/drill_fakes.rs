@@ -294,7 +294,7 @@ fn report(bug: Bug) -> DrillReport {
 #[test]
 fn correct_nodes_pass_the_drill() {
     let report = report(Bug::None);
-    assert_eq!(report.verdict(), Verdict::Passed, "{:#?}", report.summary);
+    assert_eq!(report.verdict, Verdict::Passed, "{:#?}", report.summary);
     assert!(report.summary.linearizable && report.summary.acked > 50, "{:#?}", report.summary);
 }
 
@@ -302,7 +302,7 @@ fn correct_nodes_pass_the_drill() {
 fn detects_lost_records_and_saves_evidence() {
     let outcome = drill(Bug::Loss);
     let summary = &outcome.report.summary;
-    assert!(summary.lost > 0 && !outcome.report.is_safe(), "{summary:#?}");
+    assert!(summary.lost > 0 && outcome.report.verdict == Verdict::Unsafe, "{summary:#?}");
     assert_eq!((summary.duplicated, summary.linearizable_missed), (0, 0), "{summary:#?}");
     assert!(summary.examples[0].contains("was acknowledged and is not on"), "{summary:#?}");
 
@@ -328,7 +328,7 @@ fn detects_duplicated_and_modified_records() {
         let report = report(bug);
         let summary = &report.summary;
         assert_eq!((summary.lost, summary.duplicated), (0, 1), "{bug:?}: {summary:#?}");
-        assert!(!report.is_safe());
+        assert_eq!(report.verdict, Verdict::Unsafe);
     }
 }
 
@@ -338,7 +338,7 @@ fn detects_stale_reads() {
     let summary = &report.summary;
     assert!(summary.linearizable_missed > 0 && !summary.linearizable, "{summary:#?}");
     assert_eq!((summary.lost, summary.duplicated), (0, 0), "{summary:#?}");
-    assert!(!report.is_safe());
+    assert_eq!(report.verdict, Verdict::Unsafe);
     let stale = summary.examples.iter().find(|example| example.contains("read as missing at #3"));
     assert!(stale.is_some(), "{summary:#?}");
 }
@@ -349,11 +349,7 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     let plan = DrillPlan { settle_timeout: max, rejoin_timeout: max, ..plan(FaultKind::Transfer) };
     let outcome = drill_with(Bug::Leaderless, plan);
     let (report, summary) = (&outcome.report, &outcome.report.summary);
-    assert_eq!(
-        (report.iterations.len(), report.verdict()),
-        (1, Verdict::Unfinished),
-        "{summary:#?}"
-    );
+    assert_eq!((report.iterations.len(), report.verdict), (1, Verdict::Unfinished), "{summary:#?}");
     let reason = summary.unfinished.as_ref().unwrap();
     assert!(reason.contains("iteration 2") && reason.contains("no record was checked"), "{reason}");
     assert!(summary.counts.ok > 0 && !outcome.operations.is_empty(), "{summary:#?}");
@@ -362,7 +358,7 @@ fn a_cluster_that_never_recovers_gets_a_report() {
 #[test]
 fn drill_times_a_fault_without_its_response_and_waits_for_the_new_process() {
     let report = drill_with(Bug::LostResponse, plan(FaultKind::Term)).report;
-    assert!(report.verdict() == Verdict::Passed && report.summary.acked > 0, "{report:#?}");
+    assert!(report.verdict == Verdict::Passed && report.summary.acked > 0, "{report:#?}");
     assert_eq!(report.summary.unmeasured, 0, "{report:#?}");
     let [first, second] = &report.iterations[..] else { panic!("{report:#?}") };
     assert!(second.t_s - first.t_s >= SHUTDOWN_DELAY.as_secs_f64(), "{report:#?}");

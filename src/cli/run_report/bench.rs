@@ -66,7 +66,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
             load: describe_load(report),
         },
         criteria: vec![
-            Criterion::failed_requests(failed, report.requests),
+            Criterion::failed_requests(report.counts),
             Criterion::elections(
                 &report
                     .leader_changes
@@ -75,6 +75,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
                     .collect_vec(),
             ),
         ],
+        criteria_note: "These criteria change neither the verdict nor the exit code.",
         chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
         results: html! { (incident_table(&incidents)) (nodes(report)) },
         details: details(report),
@@ -222,6 +223,7 @@ mod tests {
         let leader_changes = vec![change(-1.0, "n1"), change(2.5, "n2")];
         let mut run = BenchReport { leader_changes, rate_rps: Some(500.0), ..report(9.0) };
         run.counts.failed = 45;
+        run.counts.ok = 4455;
         run.failures.insert("<script>".to_owned(), 45);
         let page = html(&run, &[]);
         for part in

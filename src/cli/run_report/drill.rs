@@ -21,6 +21,9 @@ const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of rec
 const TRANSFERS: &str = "Between faults, the drill transfers leadership until every voter has failed once. \
     So a row may begin with another leader than the one that the row above elected.";
 
+/// Explains why the drill checks more records than its load has made requests.
+pub const MORE_RECORDS: &str = "There are more records than requests, because the drill also writes small records to time each pause.";
+
 const COLUMNS: [(&str, &str); 5] = [
     ("Leader", "The leader before the fault, and after it."),
     ("Elected", "From the fault until another node had won the election."),
@@ -37,21 +40,25 @@ const COLUMNS: [(&str, &str); 5] = [
 
 /// Returns the page.
 pub fn html(report: &DrillReport) -> String {
-    let counts = report.summary.counts;
-    let failed = counts.failed;
-    let verdict = match report.verdict() {
+    let verdict = match report.verdict {
         Verdict::Passed if report.summary.acked == 0 => "passed, but no record was checked",
         Verdict::Interrupted if report.summary.acked == 0 => {
             "interrupted, and no record was checked"
         }
+        Verdict::RequestsFailed if report.summary.acked == 0 => {
+            "failed, because too many requests failed; no record was checked"
+        }
         Verdict::Passed => "passed, and no record was lost",
         Verdict::Interrupted => "interrupted, and no record was lost",
+        Verdict::RequestsFailed => {
+            "failed, because too many requests failed, but no record was lost"
+        }
         Verdict::Unfinished => "failed, because the cluster did not recover",
         Verdict::Unsafe => "failed, because a guarantee was broken",
     };
     let page = Page {
         title: "Failover drill",
-        is_passed: report.verdict() == Verdict::Passed,
+        is_passed: report.verdict == Verdict::Passed,
         verdict: verdict.to_owned(),
         findings: report
             .summary
@@ -59,6 +66,13 @@ pub fn html(report: &DrillReport) -> String {
             .iter()
             .chain(&report.summary.unfinished)
             .cloned()
+            .chain(
+                report
+                    .summary
+                    .commonest_failure
+                    .iter()
+                    .map(|cause| format!("The commonest error of a request was: {cause}")),
+            )
             .collect(),
         figures: figures(report),
         run: Run {
@@ -70,14 +84,21 @@ pub fn html(report: &DrillReport) -> String {
             load: describe_load(report),
         },
         criteria: vec![
-            Criterion::failed_requests(failed, counts.ok + failed),
+            Criterion::failed_requests(report.summary.counts),
             election_criterion(&report.iterations),
         ],
+        criteria_note: "The drill fails if it misses the first criterion. The time of an election \
+            depends on the machine, so it does not change the verdict.",
         chart: chart(report),
         results: results(report),
         details: details(report),
     };
     page.html()
+}
+
+/// Returns true if a reader needs [`MORE_RECORDS`].
+pub fn has_more_records(report: &DrillReport) -> bool {
+    report.config.plan.clients > 0 && report.summary.acked > report.summary.counts.ok
 }
 
 fn figures(report: &DrillReport) -> Vec<(&'static str, String)> {
@@ -144,6 +165,7 @@ fn details(report: &DrillReport) -> Markup {
         (slowest_failover(timelines))
         h2 { "The checks" }
         (checks(report))
+        @if has_more_records(report) { p class="quiet" { (MORE_RECORDS) } }
         h2 { "How to read the figures" }
         p { (INTRODUCTION) }
         (facts(None, &faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS).collect_vec()))
@@ -239,6 +261,7 @@ mod tests {
         let started_unix_ms = 86_400_000;
         DrillReport {
             schema: 1,
+            verdict: Verdict::Passed,
             started_unix_ms,
             iterations,
             timeline: Vec::new(),
@@ -277,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_election_misses_its_criterion_but_only_a_loss_changes_the_verdict() {
+    fn slow_election_misses_its_criterion_but_does_not_change_the_verdict() {
         let is_met = |times: &[Option<f64>]| {
             election_criterion(&times.iter().map(|&ms| failover(ms)).collect_vec()).is_met
         };
@@ -295,6 +318,7 @@ mod tests {
         unchecked.summary.acked = 0;
         assert!(!html(&unchecked).contains("no record was lost"));
         slow.summary.lost = 1;
+        slow.verdict = Verdict::Unsafe;
         assert!(
             html(&slow).contains("<h1>Failover drill: failed")
                 && html(&slow).contains("Records lost</dt><dd>1<")

@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use maud::{Markup, html};
 use stegcluster_api::failover::{PauseSource, Timeline, format_ms};
 use stegcluster_api::ident::counted;
+use stegcluster_ops::load::meter::{FAILED_PERCENT_MAX, RequestCounts};
 use stegcluster_report::diagram;
 use stegcluster_report::frame::{self, facts};
 
@@ -20,9 +21,7 @@ use crate::files::{EscapedPath as _, parent_dir};
 use crate::output;
 use crate::output::destination::Destination;
 
-/// The deployment guide's criteria: under this share of the requests may fail, and a new leader
-/// must be elected within this time.
-const FAILED_PERCENT_MAX: f64 = 1.0;
+/// The deployment guide's criterion: a new leader must be elected within this time.
 const ELECTION_MS_MAX: f64 = 100.0;
 
 /// The flag that asks for a report.
@@ -74,6 +73,8 @@ struct Page<'a> {
     figures: Vec<(&'static str, String)>,
     run: Run<'a>,
     criteria: Vec<Criterion>,
+    /// Says which of the criteria change the verdict.
+    criteria_note: &'static str,
     chart: Chart<'a>,
     /// The tables below the chart.
     results: Markup,
@@ -102,14 +103,15 @@ pub struct Criterion {
 }
 
 impl Criterion {
-    fn failed_requests(failed: u64, requests: u64) -> Self {
+    fn failed_requests(counts: RequestCounts) -> Self {
+        let (failed, requests) = (counts.failed, counts.total());
         let goal = format!("Under {FAILED_PERCENT_MAX} % of the requests fail");
         if requests == 0 {
             return Self { goal, measured: "the run had no load".to_owned(), is_met: None };
         }
         let percent = 100.0 * failed as f64 / requests as f64;
         let measured = format!("{failed} of {requests} failed ({percent:.2} %)");
-        Self { goal, measured, is_met: Some(percent < FAILED_PERCENT_MAX) }
+        Self { goal, measured, is_met: Some(!counts.has_too_many_failures()) }
     }
 
     /// `times_ms` has `None` for a fault after which no leader was elected.
@@ -155,7 +157,7 @@ impl Page<'_> {
                 (self.results)
                 h2 { "The criteria of the deployment guide" }
                 (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
-                p class="quiet" { "These criteria change neither the verdict nor the exit code." }
+                p class="quiet" { (self.criteria_note) }
                 (self.details)
                 h2 { "What was tested" }
                 (self.run.table())

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom as _;
 use serde::Serialize;
@@ -111,6 +112,17 @@ impl Operation {
         self.role == ClientRole::Load
             && matches!(self.result, OpResult::Ok { .. } | OpResult::NoRecord)
     }
+}
+
+/// Returns the error with which most of the load's failed writes have ended.
+pub(super) fn commonest_failure(operations: &[Operation]) -> Option<String> {
+    let load = operations.iter().filter(|operation| operation.role == ClientRole::Load);
+    let causes = load.filter_map(|operation| match &operation.result {
+        OpResult::Failed { cause } | OpResult::Unknown { cause } => Some(cause),
+        OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => None,
+    });
+    let (_, cause) = causes.sorted().dedup_with_count().max()?;
+    Some(cause.clone())
 }
 
 /// Counts the writes among `operations` by the time of their completion. With `has_load`, counts

@@ -140,6 +140,7 @@ pub fn run(
     let latency = |op: &Operation| op.is_served_load().then(|| millis(op.completed - op.invoked));
     let summary = DrillSummary {
         counts: history.counts(),
+        commonest_failure: history::commonest_failure(&operations),
         acked: verdict.acked,
         lost: verdict.lost,
         duplicated: verdict.duplicated,

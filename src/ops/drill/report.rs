@@ -31,6 +31,8 @@ pub struct DrillSummary {
     /// The load's writes, by outcome.
     #[serde(flatten)]
     pub counts: RequestCounts,
+    /// The error with which most of the failed writes of the load have ended.
+    pub commonest_failure: Option<String>,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
     /// Acknowledged records that are missing on at least one node.
@@ -86,6 +88,8 @@ pub struct DrillConfig {
 pub struct DrillReport {
     /// The version of this report's format.
     pub schema: u32,
+    /// The result of the whole drill.
+    pub verdict: Verdict,
     /// When the drill began, in milliseconds since the Unix epoch. Times in seconds count from
     /// here.
     pub started_unix_ms: u64,
@@ -101,16 +105,36 @@ pub struct DrillReport {
 }
 
 /// The result of a drill. Of several that apply, the last one counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The drill ran to its end, and found no safety violation.
+    /// The drill ran to its end, and found nothing wrong.
     Passed,
     /// Ctrl-C ended the drill early.
     Interrupted,
+    /// See [`RequestCounts::has_too_many_failures`].
+    RequestsFailed,
     /// The cluster did not recover from a fault, or its records could not be checked.
     Unfinished,
-    /// See [`DrillReport::is_safe`].
+    /// A record was lost or duplicated, a history is not linearizable, or a term had two leaders.
     Unsafe,
+}
+
+impl Verdict {
+    fn of(summary: &DrillSummary) -> Self {
+        let DrillSummary { lost, duplicated, linearizable_missed, terms_conflicting, .. } = summary;
+        if lost + duplicated + linearizable_missed + terms_conflicting > 0 {
+            Self::Unsafe
+        } else if summary.unfinished.is_some() {
+            Self::Unfinished
+        } else if summary.counts.has_too_many_failures() {
+            Self::RequestsFailed
+        } else if summary.interrupted {
+            Self::Interrupted
+        } else {
+            Self::Passed
+        }
+    }
 }
 
 impl DrillReport {
@@ -133,28 +157,8 @@ impl DrillReport {
             plan: plan.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
-        Self { schema: 1, started_unix_ms, iterations, timeline, summary, config }
-    }
-
-    /// Returns true if there was no safety violation, such as a lost or duplicated record, a
-    /// non-linearizable history, or two leaders in one term.
-    pub fn is_safe(&self) -> bool {
-        let DrillSummary { lost, duplicated, linearizable_missed, terms_conflicting, .. } =
-            &self.summary;
-        (*lost, *duplicated, *linearizable_missed, *terms_conflicting) == (0, 0, 0, 0)
-    }
-
-    /// Returns the result of the whole drill.
-    pub fn verdict(&self) -> Verdict {
-        if !self.is_safe() {
-            Verdict::Unsafe
-        } else if self.summary.unfinished.is_some() {
-            Verdict::Unfinished
-        } else if self.summary.interrupted {
-            Verdict::Interrupted
-        } else {
-            Verdict::Passed
-        }
+        let verdict = Verdict::of(&summary);
+        Self { schema: 1, verdict, started_unix_ms, iterations, timeline, summary, config }
     }
 }
 
@@ -175,6 +179,18 @@ mod tests {
 
     use super::*;
     use crate::measurement::Measurement;
+
+    #[test]
+    fn one_percent_of_failed_requests_fails_the_drill_but_a_lost_record_counts_more() {
+        let verdict = |ok, failed, lost| {
+            let counts = RequestCounts { ok, failed, ..RequestCounts::default() };
+            Verdict::of(&DrillSummary { counts, lost, ..DrillSummary::default() })
+        };
+        assert_eq!(verdict(0, 0, 0), Verdict::Passed);
+        assert_eq!(verdict(100, 1, 0), Verdict::Passed);
+        assert_eq!(verdict(99, 1, 0), Verdict::RequestsFailed);
+        assert_eq!(verdict(99, 1, 1), Verdict::Unsafe);
+    }
 
     #[test]
     fn summarises_per_fault_and_overall() {

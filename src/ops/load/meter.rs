@@ -42,6 +42,9 @@ impl Default for ServerStats {
     }
 }
 
+/// The deployment guide's criterion: less than this share of the requests may fail.
+pub const FAILED_PERCENT_MAX: u64 = 1;
+
 /// Numbers of finished requests, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct RequestCounts {
@@ -58,6 +61,16 @@ pub struct RequestCounts {
 }
 
 impl RequestCounts {
+    /// Returns the number of all finished requests.
+    pub fn total(&self) -> u64 {
+        self.ok + self.failed
+    }
+
+    /// Returns true if [`FAILED_PERCENT_MAX`] or more of the requests have failed.
+    pub fn has_too_many_failures(&self) -> bool {
+        self.failed > 0 && 100 * self.failed >= FAILED_PERCENT_MAX * self.total()
+    }
+
     /// Counts one more request.
     pub(crate) fn add(&mut self, sample: &Sample) {
         self.retried += u64::from(sample.attempts > 1);

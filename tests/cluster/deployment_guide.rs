@@ -9,15 +9,6 @@ use crate::support::{TIMEOUT, leaders, poll, serial_lock};
 /// All that a bare laptop has: a shell, curl, and a part of coreutils.
 const BARE_TOOLS: &str = "sh curl cat chmod cut head mkdir mv rm sha256sum sync tee uname";
 
-/// The load of test 3.
-#[derive(Clone, Copy)]
-enum Load {
-    /// The guide's 4,000 requests.
-    Whole,
-    /// As many requests as the failover needs, however fast the machine is.
-    UntilFailover,
-}
-
 /// Waits until the load has added some more records on `machine`.
 fn wait_for_load(machines: &Machines, machine: &str) {
     const RECORDS: u64 = 100;
@@ -60,22 +51,20 @@ fn assert_cluster_forms(machines: &Machines) {
 }
 
 /// Test 3. Returns the machine of the killed leader, whose node stays down.
-fn kill_leader_under_load(machines: &mut Machines, load: Load) -> &'static str {
+fn kill_leader_under_load(machines: &mut Machines) -> &'static str {
     let first = machines.leader();
     let nodes = machines.wait_healthy(first).nodes;
     let urls = Vec::from_iter(nodes.iter().map(|it| format!("http://{}:{}", it.ip, it.http_port)));
-    let (length, result) = match load {
-        Load::Whole => ("--reqs-per-client 200", "ok 4000, failed 0 "),
-        Load::UntilFailover => ("--duration 15m", ", failed 0 "),
-    };
-    let flags = format!("--mode embed --num-clients 20 {length} --server-list {}", urls.join(","));
+    let flags = format!(
+        "--mode embed --num-clients 20 --reqs-per-client 200 --server-list {}",
+        urls.join(",")
+    );
     machines.start_background(first, &format!("exec stegcluster bench {flags} > bench.txt"));
     wait_for_load(machines, "n1");
     // On a slow machine, the load may have caused an election.
     let text = machines.check(peers_of(first)[0], "stegcluster kill-leader", 0, &["writes resume"]);
     let was_killed = |name: &&str| text.contains(&format!("{name} was lost"));
     let old = FOUNDERS.into_iter().find(was_killed).expect(&text);
-    let [follower, _] = peers_of(old);
     machines.wait_logged(&[
         &format!("failed to reach leader {old} (attempt 1)"),
         "is unreachable (3+ failed probes), triggering immediate election",
@@ -83,14 +72,8 @@ fn kill_leader_under_load(machines: &mut Machines, load: Load) -> &'static str {
         "received vote from n",
         "won election and became LEADER for term",
     ]);
-    match load {
-        Load::Whole => machines.join_background(),
-        Load::UntilFailover => {
-            wait_for_load(machines, follower);
-            machines.interrupt_background();
-        }
-    }
-    let report = machines.check(first, "cat bench.txt", 0, &[result, "leads from"]);
+    machines.join_background();
+    let report = machines.check(first, "cat bench.txt", 0, &["ok 4000, failed 0 ", "leads from"]);
     assert!(["\nn1 ", "\nn2 ", "\nn3 "].iter().all(|row| report.contains(row)), "{report}");
     old
 }
@@ -111,15 +94,18 @@ fn assert_five_failovers_pass(machines: &Machines) {
     assert!(machines.wait_healthy("n1").term >= term + 5);
 }
 
-fn assert_four_tests_pass(network: Network, load: Load) {
+fn assert_four_tests_pass(network: Network) {
     on_network(network, |machines| {
         machines.start_listed_node("n1");
         assert_single_node_leads(machines);
         machines.wait_logged(&[
-            "did not win election for term 1 (1/3 votes)",
+            "could not reach n2 (attempt ",
+            "no election can begin until all 3 nodes of the list respond",
             "is isolated (no peers responding)",
             "grace period passed. Becoming LEADER anyway",
         ]);
+
+        machines.check("n1", "grep -E 'election for term|/3 votes' log", 1, &[]);
 
         // Two nodes wait for the third.
         machines.start_listed_node("n2");
@@ -129,12 +115,12 @@ fn assert_four_tests_pass(network: Network, load: Load) {
         assert_80_cols(&machines.wait("n2", "stegcluster status", 5, &waiting));
         let count = ["2 of 3 nodes respond, and all 3 are needed"];
         machines.check("n2", "stegcluster records list", 5, &count);
-        machines.check("n2", "grep -F '(2/3 votes)' log", 1, &[]);
+        machines.check("n2", "grep -E 'election for term|/3 votes' log", 1, &[]);
         machines.start_listed_node("n3");
         assert_cluster_forms(machines);
         machines.wait_logged(&["discovered peer n1", "discovered peer n3", "became LEADER"]);
 
-        let old = kill_leader_under_load(machines, load);
+        let old = kill_leader_under_load(machines);
         // Breaking the quorum needs `--allow-outage`.
         let [other, _] = peers_of(old);
         machines.check(
@@ -155,14 +141,14 @@ fn assert_four_tests_pass(network: Network, load: Load) {
 fn nodes_with_a_list_pass_the_four_tests() {
     let _lock = serial_lock();
     let network = Lan::new("guide").map_or_else(|_| Network::loopback(), Network::Lan);
-    assert_four_tests_pass(network, Load::UntilFailover);
+    assert_four_tests_pass(network);
 }
 
 /// On a machine with namespaces, nothing else would test the way without them.
 #[test]
-fn four_tests_pass_on_loopback_with_the_whole_load() {
+fn four_tests_pass_on_loopback() {
     let _lock = serial_lock();
-    assert_four_tests_pass(Network::loopback(), Load::Whole);
+    assert_four_tests_pass(Network::loopback());
 }
 
 #[test]
@@ -208,7 +194,7 @@ fn bare_laptops_get_the_program_and_pass_the_four_tests() {
         machines.check("n2", download, 0, &["404"]);
         machines.check("n2", "stegcluster reader", 0, &["stegcluster-reader.html"]);
 
-        let old = kill_leader_under_load(machines, Load::Whole);
+        let old = kill_leader_under_load(machines);
         machines.start_node(old, "stegcluster serve");
         assert_five_failovers_pass(machines);
     });

@@ -90,14 +90,14 @@ fn acknowledged_records_survive_a_crash_of_all_nodes() {
 }
 
 #[test]
-fn member_without_a_quorum_logs_its_lost_election() {
+fn member_without_a_quorum_logs_why_it_starts_no_election() {
     let mut cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     cluster.kill((leader + 1) % 3);
     cluster.kill(leader);
     cluster.wait("the last node logs why it does not lead", |cluster| {
         let log = cluster.nodes[(leader + 2) % 3].log();
-        let phrases = ["no vote from n", "did not win election for term", "(1/3 votes)"];
+        let phrases = ["no pre-vote from n", "cannot start an election for term", "(1/3 votes)"];
         phrases.iter().all(|phrase| log.contains(phrase)).then_some(())
     });
 }

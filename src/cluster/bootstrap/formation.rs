@@ -33,8 +33,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node warns of missing nodes only after this time. Nodes that are started together find each
 /// other sooner.
 const WARN_AFTER: Duration = Duration::from_secs(1);
-/// A lone node logs this many attempts, one per [`WARN_AFTER`]. By default, solo mode follows.
-const LOGGED_ATTEMPTS_MAX: u32 = 4;
 /// The subject of the warning that says what a node without a cluster waits for.
 pub const BOOTSTRAP_WARNING: &str = "bootstrap";
 
@@ -48,33 +46,51 @@ struct PeerDiscovery<'a> {
     /// The configured nodes that are not in `present`. The value describes a problem that an
     /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
+    /// The error of each request that got no response.
+    silences: Vec<(NodeName, PeerError)>,
     /// Why a peer refuses this node. `None` if none does, or if another peer accepts it.
     refusal: Option<String>,
 }
 
-/// Logs the discovered peers, and the first failed attempts to gather all nodes.
-#[derive(Default)]
+/// Logs the discovered peers, and the failed attempts to reach the others.
 struct ProgressLog {
     discovered: BTreeSet<NodeName>,
-    attempts: u32,
+    failed_attempts: BTreeMap<NodeName, u32>,
+    /// The node logs its attempts again once it has waited this long. The time doubles, so that a
+    /// node that waits for hours does not fill its log.
+    next_lines_after: Duration,
 }
 
 impl ProgressLog {
-    fn update(&mut self, present: &[HelloResponse], nodes: usize, waited: Duration) {
-        for peer in present.iter().map(|hello| &hello.name) {
+    fn new() -> Self {
+        Self {
+            discovered: BTreeSet::new(),
+            failed_attempts: BTreeMap::new(),
+            next_lines_after: WARN_AFTER,
+        }
+    }
+
+    fn update(&mut self, discovery: &PeerDiscovery<'_>, nodes: usize, waited: Duration) {
+        for peer in discovery.present.iter().map(|hello| &hello.name) {
             if self.discovered.insert(peer.clone()) {
                 tracing::info!(%peer, "discovered peer {peer}");
             }
         }
-        // The deployment guide expects this line from a lone node. Two of three votes would win.
-        let attempt = self.attempts + 1;
-        if present.is_empty() && attempt <= LOGGED_ATTEMPTS_MAX && waited >= WARN_AFTER * attempt {
-            self.attempts = attempt;
-            tracing::info!(
-                attempt,
-                "did not win election for term 1 (1/{nodes} votes): the first election \
-                 starts only when all configured nodes respond"
-            );
+        // A cluster that exists already needs no first election.
+        let is_due = waited >= self.next_lines_after && discovery.members.is_empty();
+        for (peer, cause) in &discovery.silences {
+            let attempt = self.failed_attempts.entry(peer.clone()).or_default();
+            *attempt = attempt.saturating_add(1);
+            if is_due {
+                tracing::info!(
+                    %peer, attempt, %cause,
+                    "could not reach {peer} (attempt {attempt}); no election can begin until all \
+                     {nodes} nodes of the list respond"
+                );
+            }
+        }
+        if is_due {
+            self.next_lines_after = waited * 2;
         }
     }
 }
@@ -152,10 +168,12 @@ impl Bootstrap {
         let nodes = peers.len() + 1;
         let own_digest = self.hello().instance_digest;
         let started = clock::now();
-        let mut progress = ProgressLog::default();
+        let mut progress = ProgressLog::new();
+        let mut last_incomplete = started;
         loop {
-            let PeerDiscovery { present, members, missing, refusal } = self.discover().await;
-            progress.update(&present, nodes, started.elapsed());
+            let discovery = self.discover().await;
+            progress.update(&discovery, nodes, started.elapsed());
+            let PeerDiscovery { present, members, missing, refusal, .. } = discovery;
             // A silence does not end the warning. Among members, only a successful join does.
             if let Some(cause) = refusal {
                 self.refusal.set(cause);
@@ -168,6 +186,13 @@ impl Bootstrap {
                 let votes = 1 + present.iter().filter(|it| it.awaits == Some(own_digest)).count();
                 if *first == self.config.id && votes >= votes_needed(nodes) {
                     return self.found(present).await;
+                }
+                if !missing.is_empty() {
+                    last_incomplete = clock::now();
+                } else if last_incomplete.elapsed() < WARN_AFTER {
+                    // The last node has just started, and the others need a moment to find it.
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    continue;
                 }
                 waiting_warning(&missing, peers, first)
             } else {
@@ -232,6 +257,7 @@ impl Bootstrap {
         let mut present = Vec::new();
         let mut members = Vec::new();
         let mut missing = BTreeMap::new();
+        let mut silences = Vec::new();
         let mut refusal = None;
         for (peer, response) in join_all(requests).await {
             let name = peer.name.clone();
@@ -265,14 +291,17 @@ impl Bootstrap {
                     Some(error.to_string())
                 }
                 Err(error @ PeerError::Rejected { .. }) => Some(error.to_string()),
-                Err(_) => None,
+                Err(error) => {
+                    silences.push((name.clone(), error));
+                    None
+                }
             };
             missing.insert(name, cause);
         }
         if !present.is_empty() {
             refusal = None;
         }
-        PeerDiscovery { present, members, missing, refusal }
+        PeerDiscovery { present, members, missing, silences, refusal }
     }
 
     /// Founds a cluster with the `others`.

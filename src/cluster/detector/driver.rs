@@ -241,7 +241,14 @@ impl LeaderMonitor<'_> {
         };
         let leader = self.leader.name.clone();
         let term = self.term.0;
-        let message = format!("failed to reach leader {leader} (attempt {attempt})");
+        let message = match cause {
+            FailureKind::Restarted => {
+                format!("leader {leader} has restarted, so it no longer leads")
+            }
+            FailureKind::Crashed | FailureKind::Silent => {
+                format!("failed to reach leader {leader} (attempt {attempt})")
+            }
+        };
         if cause == FailureKind::Silent && self.rules.failure().is_none() {
             // A late response is normal on Wi-Fi or a busy machine, and needs no action.
             tracing::info!(%leader, term, attempt, cause = reason, "{message}");

@@ -46,6 +46,8 @@ pub struct ElectionRequest {
     pub leader_name: NodeName,
     /// The dead leader's term, not that of the new election.
     pub term: Term,
+    /// Why this node's own detector considers it dead.
+    pub cause: FailureKind,
 }
 
 /// Remembers when Raft last received a message from a leader. Cheap to clone.

@@ -19,7 +19,7 @@ use stegcluster_platform::net::faults::{PeerRef, TrafficFlow};
 use tokio::time::MissedTickBehavior;
 
 use super::timeouts::Timeouts;
-use super::{DetectorContext, ElectionRequest, Suspicion};
+use super::{DetectorContext, ElectionRequest, Liveness, Suspicion};
 use crate::peer::PROBE;
 use crate::peer::link::{Lane, LinkPool};
 use crate::peer::routes::{Access, Routes, keepalive_response};
@@ -174,8 +174,10 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         }
     }
     // The other voters agree, but this node's own detector may not have fired yet.
-    if ctx.suspicion.wait_until_dead(leader, term, timeouts.evidence_wait).await {
-        let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term };
+    if ctx.suspicion.wait_until_dead(leader, term, timeouts.evidence_wait).await
+        && let Liveness::Dead(cause) = ctx.suspicion.liveness()
+    {
+        let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term, cause };
         // If the channel is full, a campaign is already in progress.
         let _ = ctx.campaigns.try_send(campaign);
         // Delay the next poll, which would take the connection that the vote request needs.

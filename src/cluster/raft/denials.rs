@@ -14,10 +14,39 @@ use stegcluster_platform::clock::{self, Instant};
 use super::types::{TypeConfig, position};
 use crate::peer::PeerError;
 
+/// What a node asks the voters for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub enum Ballot {
+    /// Whether they would vote for it. That is no election, and begins no term.
+    #[display("pre-vote")]
+    PreVote,
+    /// Their vote in an election.
+    #[display("vote")]
+    Vote,
+}
+
+#[derive(Debug)]
+struct Denial {
+    at: Instant,
+    ballot: Ballot,
+    public: VoteDenial,
+}
+
+/// The newest request of this node that some voters have denied, or have not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeniedRequest {
+    /// The term that this node wanted to lead.
+    pub term: u64,
+    /// What it asked for.
+    pub ballot: Ballot,
+    /// The number of those voters.
+    pub denials: usize,
+}
+
 /// The voters that denied this node's latest vote request, with their reasons. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct VoteDenials {
-    by_voter: Arc<Mutex<BTreeMap<NodeName, (Instant, VoteDenial)>>>,
+    by_voter: Arc<Mutex<BTreeMap<NodeName, Denial>>>,
     /// The term of the last election that was logged.
     logged_term: Arc<AtomicU64>,
 }
@@ -40,6 +69,7 @@ impl VoteDenials {
     /// Records the response of `voter` to a vote or pre-vote request.
     pub fn record(
         &self,
+        ballot: Ballot,
         voter: &NodeName,
         request: &VoteRequest<TypeConfig>,
         response: &Result<VoteResponse<TypeConfig>, PeerError>,
@@ -55,16 +85,18 @@ impl VoteDenials {
             Some((reason, cause)) => {
                 let term = request.vote.leader_id.term;
                 // A node without a quorum repeats its pre-vote, so log only changes.
-                if by_voter
-                    .get(voter)
-                    .is_none_or(|(_, old)| (old.term, old.reason) != (term, reason))
-                {
-                    let is_silent = reason == DenialReason::NoResponse;
-                    let outcome = if is_silent { "no vote from" } else { "vote denied by" };
+                let old =
+                    by_voter.get(voter).map(|old| (old.public.term, old.ballot, old.public.reason));
+                if old != Some((term, ballot, reason)) {
+                    let outcome = if reason == DenialReason::NoResponse {
+                        format!("no {ballot} from")
+                    } else {
+                        format!("{ballot} denied by")
+                    };
                     tracing::info!(peer = %voter, term, cause, "{outcome} {voter} for term {term}");
                 }
-                let denial = VoteDenial { by: voter.clone(), term, reason, cause };
-                by_voter.insert(voter.clone(), (clock::now(), denial));
+                let public = VoteDenial { by: voter.clone(), term, reason, cause };
+                by_voter.insert(voter.clone(), Denial { at: clock::now(), ballot, public });
             }
         }
     }
@@ -77,8 +109,17 @@ impl VoteDenials {
         last_won_term: u64,
     ) -> Vec<VoteDenial> {
         let mut by_voter = self.by_voter.lock();
-        by_voter.retain(|_, (at, denial)| Some(*at) >= over_since && denial.term > last_won_term);
-        by_voter.values().map(|(_, denial)| denial.clone()).collect()
+        by_voter.retain(|_, it| Some(it.at) >= over_since && it.public.term > last_won_term);
+        by_voter.values().map(|denial| denial.public.clone()).collect()
+    }
+
+    /// Returns the newest request among the denials that are not forgotten.
+    pub fn newest_request(&self) -> Option<DeniedRequest> {
+        let by_voter = self.by_voter.lock();
+        let requests = by_voter.values().map(|denial| (denial.public.term, denial.ballot));
+        let (term, ballot) = requests.clone().max()?;
+        let denials = requests.filter(|request| *request == (term, ballot)).count();
+        Some(DeniedRequest { term, ballot, denials })
     }
 }
 
@@ -148,7 +189,7 @@ mod tests {
         let denials = VoteDenials::default();
         let voter: NodeName = "n2".parse().unwrap();
         for (response, expected) in cases {
-            denials.record(&voter, &request, &response);
+            denials.record(Ballot::Vote, &voter, &request, &response);
             let listed = denials.of_present_election(None, 2);
             assert_eq!((listed.len(), listed[0].term), (1, 3));
             assert!(listed[0].cause.starts_with(expected), "{}", listed[0].cause);
@@ -156,13 +197,19 @@ mod tests {
         let refused = response(leader(2, 2), log(1, 4));
         let later = clock::now() + std::time::Duration::from_secs(60);
         for (over_since, last_won_term) in [(Some(later), 2), (None, 3)] {
-            denials.record(&voter, &request, &refused);
+            denials.record(Ballot::Vote, &voter, &request, &refused);
             assert_eq!(denials.of_present_election(over_since, last_won_term), []);
         }
-        denials.record(&voter, &request, &refused);
+        denials.record(Ballot::Vote, &voter, &request, &refused);
         let vote = Vote::new(3, 1);
         let granted = VoteResponse { vote, vote_granted: true, last_log_id: None };
-        denials.record(&voter, &request, &Ok(granted));
+        denials.record(Ballot::Vote, &voter, &request, &Ok(granted));
         assert_eq!(denials.of_present_election(None, 2), []);
+
+        // A denied pre-vote does not count against the election that follows it.
+        denials.record(Ballot::PreVote, &voter, &request, &refused);
+        denials.record(Ballot::Vote, &"n3".parse().unwrap(), &request, &refused);
+        let newest = DeniedRequest { term: 3, ballot: Ballot::Vote, denials: 1 };
+        assert_eq!(denials.newest_request(), Some(newest));
     }
 }

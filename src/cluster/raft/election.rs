@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::Consensus;
 use super::rpc::ConsensusCell;
-use crate::detector::{ElectionRequest, Timeouts};
+use crate::detector::{ElectionRequest, FailureKind, Timeouts};
 use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
 use crate::view::LeaderView;
@@ -40,11 +40,17 @@ pub async fn run_campaigns(
         if last.is_some_and(|last| last.elapsed() < spacing) {
             continue;
         }
+        let finding = match campaign.cause {
+            FailureKind::Restarted => "has restarted".to_owned(),
+            FailureKind::Crashed | FailureKind::Silent => {
+                format!("is unreachable ({}+ failed probes)", timings.probe_misses)
+            }
+        };
         tracing::warn!(
             term = campaign.term.0 + 1, leader = %campaign.leader_name,
-            "detected leader {} is unreachable ({}+ failed probes), triggering immediate election: \
-             a quorum considers the leader dead",
-            campaign.leader_name, timings.probe_misses
+            "detected leader {} {finding}, triggering immediate election: a quorum considers the \
+             leader dead",
+            campaign.leader_name
         );
         events.emit(campaign.term, EventKind::Campaigning { node: events.reporter().clone() });
         // Nodes with higher Raft ids wait longer before they retry, to avoid another split vote.

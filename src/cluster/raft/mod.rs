@@ -43,6 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+pub use denials::{Ballot, DeniedRequest};
 pub use election::run_campaigns;
 use futures_util::StreamExt;
 pub use leader_transfer::TransferError;
@@ -470,6 +471,11 @@ impl Consensus {
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_max_ms);
         let over_since = clock::now().checked_sub(self.ctx.links.extended(2 * timeout));
         self.denials.of_present_election(over_since, self.view().last_log.term)
+    }
+
+    /// Returns the newest request to which the [denials](Self::denials) belong.
+    pub fn denied_request(&self) -> Option<DeniedRequest> {
+        if self.denials().is_empty() { None } else { self.denials.newest_request() }
     }
 
     /// Returns the positions of up to `count` of the log's newest entries, oldest first.

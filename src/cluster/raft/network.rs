@@ -20,7 +20,7 @@ use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::clock;
 
-use super::denials::VoteDenials;
+use super::denials::{Ballot, VoteDenials};
 use super::heartbeat::Heartbeats;
 use super::log_match::{MatchFinder, VoterLogs};
 use super::log_store::LogStore;
@@ -111,10 +111,14 @@ impl RaftClient {
     /// Sends a vote or pre-vote request, and records a denial.
     async fn request_vote(
         &self,
-        path: &'static str,
+        ballot: Ballot,
         request: &VoteRequest,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
+        let path = match ballot {
+            Ballot::PreVote => PRE_VOTE,
+            Ballot::Vote => VOTE,
+        };
         let link = self.vote.refreshed();
         let response = if self.rollback.is_verified(&self.name) {
             // TCP would resend a lost packet only after openraft's fixed timeout.
@@ -122,7 +126,7 @@ impl RaftClient {
         } else {
             Err(PeerError::NotAsked { peer: link.addr().to_owned() })
         };
-        self.denials.record(&self.name, request, &response);
+        self.denials.record(ballot, &self.name, request, &response);
         response
     }
 }
@@ -177,7 +181,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         let term = rpc.vote.leader_id.term;
         self.denials.log_election(&rpc);
         let message = self.history.begin(MessageKind::Vote, Side::Sender, &self.name, Term(term));
-        let response = self.request_vote(VOTE, &rpc, &option).await;
+        let response = self.request_vote(Ballot::Vote, &rpc, &option).await;
         if let Ok(response) = &response {
             message.finish(response.vote_granted);
         }
@@ -195,7 +199,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.request_vote(PRE_VOTE, &rpc, &option).await;
+        let response = self.request_vote(Ballot::PreVote, &rpc, &option).await;
         if response.as_ref().is_ok_and(|response| response.vote_granted) {
             self.vote.record_granted(RpcKind::Prevote);
         }

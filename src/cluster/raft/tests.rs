@@ -77,7 +77,12 @@ async fn node_waits_between_campaigns_that_nobody_wins() {
     let consensus = single_node().await;
     let (leader, term) = (RaftId(1), consensus.view().term);
     let (sender, requests) = tokio::sync::mpsc::channel(1);
-    let request = ElectionRequest { leader, leader_name: "n1".parse().unwrap(), term };
+    let request = ElectionRequest {
+        leader,
+        leader_name: "n1".parse().unwrap(),
+        term,
+        cause: crate::detector::FailureKind::Crashed,
+    };
     sender.send(request).await.unwrap();
     drop(sender);
     let timings = Timings { campaign_spacing_ms: 50, ..Timings::default() };

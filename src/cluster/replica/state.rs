@@ -12,6 +12,7 @@ use stegcluster_platform::clock::{self, Instant};
 use super::Replica;
 use crate::detector::Liveness;
 use crate::observe::events::EventKind;
+use crate::raft::{Ballot, DeniedRequest};
 use crate::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 use crate::state::{NodeFacts, NodeState, Place};
 
@@ -33,14 +34,14 @@ pub async fn publish(replica: Replica) {
     let mut isolated: Option<Duration> = None;
     // Holds at most one quorum probe.
     let mut probes = FuturesUnordered::new();
-    let mut lost_term = 0;
+    let mut last_lost = None;
     let mut views = replica.views.subscribe();
     let mut suspicions = replica.suspicion.subscribe();
     let mut conditions = replica.health.subscribe();
     replica.metrics.node_mode.with_label_values(&[NodeMode::default().to_string()]).set(1);
     loop {
         let now = clock::now();
-        log_lost_election(&replica, &mut lost_term);
+        log_lost_election(&replica, &mut last_lost);
         let sample = sample_quorum(&replica, now);
         if replica.config.settings.solo_after.is_some() {
             if let Some(SoloTransition::Begin { isolated: elapsed }) = rules.tick(now, &sample) {
@@ -135,18 +136,27 @@ fn enter(replica: &Replica, state: NodeState, isolated: Duration) {
     }
 }
 
-/// Logs that this node's latest election or pre-vote found no majority, unless its term is
-/// `logged_term`.
-fn log_lost_election(replica: &Replica, logged_term: &mut u64) {
+/// Logs that this node's latest election or pre-vote found no majority, unless that is
+/// `last_logged` or older.
+fn log_lost_election(replica: &Replica, last_logged: &mut Option<(u64, Ballot)>) {
     let Some(consensus) = replica.consensus.get() else { return };
-    let denials = consensus.denials();
-    let Some(term) = denials.iter().map(|denial| denial.term).max() else { return };
+    let Some(DeniedRequest { term, ballot, denials }) = consensus.denied_request() else { return };
     let view = consensus.view();
     let voters = view.voters().count();
-    let votes = voters.saturating_sub(denials.iter().filter(|it| it.term == term).count());
+    let votes_max = voters.saturating_sub(denials);
     let has_won = view.is_leader() && view.term.0 >= term;
-    if term > *logged_term && votes < view.quorum_size() && !has_won {
-        *logged_term = term;
-        tracing::info!(term, "did not win election for term {term} ({votes}/{voters} votes)");
+    if Some((term, ballot)) <= *last_logged || votes_max >= view.quorum_size() || has_won {
+        return;
+    }
+    *last_logged = Some((term, ballot));
+    // Only this node's own vote is certain. Other responses may still be on their way.
+    let bound = if votes_max > 1 { "at most " } else { "" };
+    let votes = format!("{bound}{votes_max}/{voters} votes");
+    match ballot {
+        Ballot::PreVote => tracing::info!(
+            term,
+            "cannot start an election for term {term}: the pre-vote found no majority ({votes})"
+        ),
+        Ballot::Vote => tracing::info!(term, "did not win election for term {term} ({votes})"),
     }
 }

@@ -11,7 +11,7 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
 use stegcluster_config::{Layer, Source, datadir, local_node, settings};
 use stegcluster_ops::fleet::NODES_MAX;
-use stegcluster_platform::observe::log;
+use stegcluster_platform::observe::log::{self, LogFilter};
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use crate::exit;
@@ -110,8 +110,9 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     // A supervisor has the admin token in its memory too. It leaves the warnings to its node.
     process::disable_core_dumps();
     let colour = console::colors_enabled_stderr();
-    log::init(config.settings.log_format, &config.settings.log_filter, colour)
-        .map_err(anyhow::Error::msg)?;
+    let additions = log_additions(&resolved.values);
+    let filter = LogFilter { setting: &config.settings.log_filter, additions: &additions };
+    log::init(config.settings.log_format, filter, colour).map_err(anyhow::Error::msg)?;
     if config.settings.supervise && !args.supervised {
         log::release();
         return process::supervise(process::Restart::AfterCrash { listen: config.listen });
@@ -150,6 +151,14 @@ fn run_local(nodes: u8, mut flags: Layer) -> anyhow::Result<exit::Code> {
     flags.insert(Source::Flag("--local".to_owned()), "nodes", "n1=127.0.0.1")?;
     resolve::resolve(&Layers { flags, ..Layers::default() })?;
     local_cluster::run(nodes.into(), data_dir, shared)
+}
+
+/// Returns what `RUST_LOG` adds to the log. The node's own setting overrides it.
+fn log_additions(settings: &Layer) -> String {
+    if settings.has("log.filter") {
+        return String::new();
+    }
+    std::env::var(log::ADDITIONS_VARIABLE).unwrap_or_default()
 }
 
 /// Checks that the node may use its data directory, and says what it takes over from earlier

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{FilterExt as _, Targets};
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -38,8 +38,42 @@ pub enum LogFormat {
 /// Silences noisy dependencies: openraft logs every internal step, and rustls would let any client
 /// flood the log with failed handshakes.
 const BASE_FILTER: &str = "openraft=error,hyper=warn,rustls=off";
+/// A directive with one of these names a span.
+const SPAN_SIGNS: [char; 2] = ['[', '{'];
 
-/// Checks that [`init`] would accept `filter`.
+/// The variable with which Rust's users turn on more of a log.
+pub const ADDITIONS_VARIABLE: &str = "RUST_LOG";
+
+/// Decides which lines are logged: each one that either of its two parts lets through.
+#[derive(Debug, Clone, Copy)]
+pub struct LogFilter<'a> {
+    /// A level (`info`), or a list with levels for modules
+    /// (`info,stegcluster_cluster::raft=debug`). Filters on span fields are not supported: they
+    /// need a regular expression engine, which would add 0.9 MB to the binary.
+    pub setting: &'a str,
+    /// The value of [`ADDITIONS_VARIABLE`], or nothing. It may be meant for another program, so
+    /// each directive that does not parse is ignored.
+    pub additions: &'a str,
+}
+
+impl LogFilter<'_> {
+    fn parse(self) -> Result<(Targets, Targets), String> {
+        let with_base = |filter: &str| {
+            Targets::from_str(&format!("{BASE_FILTER},{filter}"))
+                .map_err(|error| format!("log filter {filter:?}: {error}"))
+        };
+        let is_usable = |directive: &&str| {
+            !directive.is_empty() && !directive.contains(SPAN_SIGNS) && with_base(directive).is_ok()
+        };
+        let usable: Vec<&str> =
+            self.additions.split(',').map(str::trim).filter(is_usable).collect();
+        let additions =
+            if usable.is_empty() { Targets::new() } else { with_base(&usable.join(","))? };
+        Ok((with_base(self.setting)?, additions))
+    }
+}
+
+/// Checks that [`init`] would accept `filter` as a [`LogFilter::setting`].
 ///
 /// # Errors
 /// The filter does not parse, names a span, or is a single word that is not a level. The parser
@@ -50,7 +84,7 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
     if is_word && !LEVELS.contains(&filter.to_ascii_lowercase().as_str()) {
         return Err(format!("{filter:?} is not a log level; known: {}", LEVELS.join(", ")));
     }
-    if filter.contains(['[', '{']) {
+    if filter.contains(SPAN_SIGNS) {
         // The parser would treat a span as a module name, and nothing would be logged.
         return Err(format!("{filter:?} names a span; known: levels, and MODULE=LEVEL"));
     }
@@ -65,13 +99,9 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 /// Lines of the levels INFO and WARN are held back until [`release`]. So a start that is refused
 /// prints only its reason, and no warning that has nothing to do with it.
 ///
-/// `filter` is a level (`info`), or a list with levels for modules
-/// (`info,stegcluster_cluster::raft=debug`). Filters on span fields are not supported: they need
-/// a regular expression engine, which would add 0.9 MB to the binary.
-///
 /// # Errors
 /// The filter does not parse, or logging was started before.
-pub fn init(format: LogFormat, filter: &str, colour: bool) -> Result<(), String> {
+pub fn init(format: LogFormat, filter: LogFilter<'_>, colour: bool) -> Result<(), String> {
     let queue = STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr())));
     queue.hold();
     let subscriber = subscriber(format, filter, colour, Arc::clone(queue))?;
@@ -123,19 +153,18 @@ fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
 /// The filter does not parse.
 pub fn subscriber(
     format: LogFormat,
-    filter: &str,
+    filter: LogFilter<'_>,
     colour: bool,
     queue: Arc<LogQueue>,
 ) -> Result<impl Subscriber + Send + Sync + use<>, String> {
     let writer = QueueWriter { queue, format, colour };
-    let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
-        .map_err(|error| format!("log filter {filter:?}: {error}"))?;
+    let (setting, additions) = filter.parse()?;
     let layer = fmt::layer().with_target(false).with_writer(writer);
     let layer = match format {
         LogFormat::Text => layer.with_ansi(colour).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
     };
-    Ok(tracing_subscriber::registry().with(layer.with_filter(filter)))
+    Ok(tracing_subscriber::registry().with(layer.with_filter(setting.or(additions))))
 }
 
 /// Queues each write as one line.
@@ -219,7 +248,8 @@ mod tests {
         let (reader, writer) = io::pipe().unwrap();
         let queue = Arc::new(LogQueue::new(writer));
         queue.hold();
-        let subscriber = subscriber(LogFormat::Text, "info", false, Arc::clone(&queue)).unwrap();
+        let filter = LogFilter { setting: "info", additions: "" };
+        let subscriber = subscriber(LogFormat::Text, filter, false, Arc::clone(&queue)).unwrap();
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!("held");
             queue.push(b"reason\n");
@@ -230,6 +260,22 @@ mod tests {
         let last_words: Vec<_> =
             lines.map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
         assert_eq!(last_words, ["reason", "held", "error", "later"]);
+    }
+
+    #[test]
+    fn additions_only_add_lines_and_what_does_not_parse_is_ignored() {
+        let logs = |additions, target, level| {
+            let (setting, additions) = LogFilter { setting: "info", additions }.parse().unwrap();
+            setting.would_enable(target, &level) || additions.would_enable(target, &level)
+        };
+        for additions in ["", "off", "error", "other=debug", "a=b=c", "a[b]=trace", ","] {
+            assert!(logs(additions, "messages", Level::INFO), "{additions}");
+            assert!(!logs(additions, "messages", Level::DEBUG), "{additions}");
+        }
+        for additions in ["debug", "debug,", "messages", "a=b=c, messages=debug"] {
+            assert!(logs(additions, "messages", Level::DEBUG), "{additions}");
+            assert!(!logs(additions, "openraft", Level::WARN), "{additions}");
+        }
     }
 
     #[test]

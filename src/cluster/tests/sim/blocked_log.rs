@@ -47,7 +47,8 @@ fn nodes_whose_log_is_blocked_replace_a_crashed_leader() {
         let timed_out = Arc::<AtomicBool>::default();
         let output = BlockedOutput { release, timed_out: Arc::clone(&timed_out) };
         let queue = Arc::new(LogQueue::new(output));
-        let subscriber = log::subscriber(LogFormat::Text, "debug", false, Arc::clone(&queue));
+        let filter = log::LogFilter { setting: "debug", additions: "" };
+        let subscriber = log::subscriber(LogFormat::Text, filter, false, Arc::clone(&queue));
         let _logging = tracing::subscriber::set_default(subscriber.unwrap());
         (0..=LOG_LINES_MAX).for_each(|_| queue.push(b"fills the queue\n"));
         let dropped = queue.dropped_lines();

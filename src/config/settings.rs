@@ -165,7 +165,8 @@ pub struct Settings {
     #[arg(id = "log.format", default_value = "text", value_parser = variant::<LogFormat>)]
     #[arg(long = "log-format", value_name = "FORMAT", help_heading = PROCESS)]
     pub log_format: LogFormat,
-    /// Log level, or per-module levels such as info,stegcluster_cluster::raft=debug
+    /// Log level, or levels for parts of the log. info,messages=debug shows the messages between
+    /// the nodes. Without this setting, RUST_LOG can turn on more lines
     #[arg(id = "log.filter", default_value = "info", value_parser = values::log_filter)]
     #[arg(long = "log", env = "STEGCLUSTER_LOG_FILTER", value_name = "FILTER", help_heading = PROCESS)]
     pub log_filter: String,

@@ -11,13 +11,14 @@ use stegcluster_cluster::ledger::backup::BackupHeader;
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
-use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_platform::auth::{ClusterSecret, SecretText};
 use tempfile::TempDir;
 
 use crate::support::{
-    BINARY, Client, Cluster, Field, Reply, TIMEOUT, command, multipart, poll, serial_lock,
-    write_private,
+    BINARY, Client, Cluster, Field, Node, Process, Reply, TIMEOUT, command, commit_all, free_port,
+    multipart, poll, serial_lock, write_private,
 };
+use crate::watermarks::expect;
 
 const SECRET: &str = "S3CR3T-content-that-nobody-may-read-but-its-owner";
 const PASSPHRASE: &str = "p4ssphr4se-of-the-one-who-hides";
@@ -42,6 +43,8 @@ fn encodings(canary: &[u8]) -> Vec<Vec<u8>> {
     // The format of byte slices in Rust's `Debug`.
     let list: Vec<String> = canary.iter().map(u8::to_string).collect();
     encodings.push(list.join(", ").into());
+    // And in JSON.
+    encodings.push(list.join(",").into());
     for skipped in 0..3 {
         // Cover all three base64 alignments. Trim both ends, which depend on adjacent bytes.
         let bytes = [&b"###"[..skipped], canary].concat();
@@ -144,6 +147,93 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     // Only the ledger may have the watermark key.
     outputs.retain(|(source, _)| !source.contains("/store/"));
     assert_no_leak(&[key.as_bytes().to_vec(), String::from(key).into_bytes()], &outputs);
+}
+
+#[test]
+fn log_of_the_messages_shows_an_election_and_nothing_private() {
+    const RECIPIENT: &str = "R3cipient-of-the-marked-copy";
+    const TITLE: &str = "T1tle-of-the-marked-image";
+    let settings = [
+        "log.filter=info,messages=trace",
+        "snapshots.every_entries=20",
+        "snapshots.keep_entries=5",
+    ];
+    let mut cluster = Cluster::formed(3, &settings);
+    // The follower forwards the record to the leader.
+    let follower = cluster.nodes[(cluster.wait_healthy() + 1) % 3].client.with_timeout(TIMEOUT * 4);
+    let fields: [(&str, &[u8]); 3] = [
+        ("file", stegcluster_stego::default_cover()),
+        ("for", RECIPIENT.as_bytes()),
+        ("title", TITLE.as_bytes()),
+    ];
+    assert_eq!(follower.form("/api/mark", &[], &fields).unwrap().status, 200);
+    expect(&cluster, 0, &["keys", "rotate"]);
+
+    // A fourth node joins with an invitation. The log is compacted by then, so it gets a snapshot.
+    commit_all(&[&follower], "filler", 60);
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let invite = ["members", "invite", "n4", &servers].map(str::to_owned);
+    let line = String::from_utf8(command(&invite).output().unwrap().stdout).unwrap();
+    let mut args: Vec<String> = line.split_whitespace().skip(1).map(str::to_owned).collect();
+    let invitation =
+        args.iter().skip_while(|word| *word != "--invitation").nth(1).expect(&line).clone();
+    args.extend([
+        format!("--listen=127.0.0.1:{}", free_port()),
+        format!("--raft-listen=127.0.0.1:{}", free_port()),
+        format!("--data-dir={}", cluster.dir().join("n4").display()),
+        "--log=info,messages=trace".to_owned(),
+    ]);
+    let invited_log = cluster.dir().join("n4.log");
+    let mut invited = Process::start(&args, &invited_log, None, &[]);
+    cluster.wait("the leader logs the snapshot", |cluster| {
+        let is_sent = |node: &Node| node.log().contains("route=/raft/snapshot status=200");
+        cluster.nodes.iter().any(is_sent).then_some(())
+    });
+    invited.kill();
+
+    let secret_text = SecretText::read(&cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
+    let secret = ClusterSecret::from_bytes(secret_text.expose().as_bytes()).unwrap();
+    let backup = cluster.nodes[0].client.get("/api/ledger").unwrap().body;
+    let header: BackupHeader =
+        serde_json::from_slice(backup.split(|byte| *byte == b'\n').next().unwrap()).unwrap();
+    let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret).unwrap();
+    assert_eq!(keys.len(), 2);
+    (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
+
+    let log = cluster.nodes.iter().map(Node::log).collect::<String>()
+        + &std::fs::read_to_string(invited_log).unwrap();
+    for part in [
+        r#""vote_granted":true"#,
+        "route=/raft/vote status=200 request={",
+        "route=/service/put-all status=200",
+        "route=/bootstrap/join status=200",
+        r#""kinds":["put"]"#,
+        r#""kinds":["rotate_watermark_key"]"#,
+    ] {
+        assert!(log.contains(part), "no line has {part}");
+    }
+    let outputs = [("the logs".to_owned(), log.into_bytes())];
+    assert_no_leak(&[RECIPIENT, TITLE, &invitation, secret_text.expose()], &outputs);
+    for key in keys {
+        assert_no_leak(&[key.as_bytes().to_vec(), String::from(key).into_bytes()], &outputs);
+    }
+}
+
+#[test]
+fn rust_log_adds_lines_unless_the_node_has_a_filter_of_its_own() {
+    for (settings, shows_messages) in [(&[][..], true), (&["log.filter=info"][..], false)] {
+        let mut cluster = Cluster::configured(2, settings);
+        for index in 0..2 {
+            cluster.nodes[index].env.push(("RUST_LOG", "error,a=b=c,messages=debug".into()));
+            cluster.start(index);
+        }
+        let leader = cluster.wait_healthy();
+        assert_eq!(cluster.terminate(leader), Some(0));
+        let log = cluster.nodes[leader].log();
+        assert!(log.contains("node started"), "{log}");
+        assert_eq!(log.contains("route=/raft/vote"), shows_messages, "{log}");
+        assert!(!log.contains("route=/raft/check status=200"), "{log}");
+    }
 }
 
 /// Adds a backup and the list of keys to `outputs`. Returns the watermark key.

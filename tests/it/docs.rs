@@ -2,7 +2,7 @@
 //! heading, metric and variable exists. Also checks the commands, metrics and variables in
 //! `packaging`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -415,4 +415,19 @@ fn shell_lines_are_split_into_commands() {
     assert!(parse_error(&["nonsense".into()], true).is_some());
     assert!(parse_error(&["bench".into(), "--clients".into(), "many".into()], true).is_some());
     assert_eq!(anchors("# A `b`, c?\n## D\n# D\n```\n# e\n```\n"), ["a-b-c", "d", "d-1"]);
+}
+
+#[test]
+fn protocol_page_lists_exactly_the_routes_between_nodes() {
+    let mut in_code = BTreeSet::new();
+    for file in ["src/cluster", "src/server/node"].iter().flat_map(|dir| files(dir, &[".rs"])) {
+        let code = fs::read_to_string(file).unwrap();
+        let constants = code.split(": &str = \"/").skip(1);
+        in_code.extend(constants.map(|rest| format!("/{}", rest.split('"').next().unwrap())));
+    }
+    let page = fs::read_to_string(root().join("docs/protocol.md")).unwrap();
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `/"));
+    let in_table: BTreeSet<String> =
+        rows.map(|row| format!("/{}", row.split('`').next().unwrap())).collect();
+    assert_eq!(in_table, in_code);
 }

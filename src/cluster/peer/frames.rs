@@ -143,6 +143,12 @@ fn deflated_bytes(line: &[u8]) -> Result<usize, FrameError> {
     bytes.filter(|bytes| *bytes <= 2 * COMPRESSED_BYTES_MAX).ok_or(FrameError::Checksum)
 }
 
+/// Returns the JSON of one whole `frame`, which may be compressed.
+pub(super) fn json_of_frame(frame: &Bytes) -> Result<Bytes, FrameError> {
+    let line_end = frame.iter().position(|byte| *byte == b'\n').ok_or(FrameError::Truncated)?;
+    decode_frame(&frame.slice(..line_end), &frame[line_end + 1..])
+}
+
 /// Checks a frame, and returns its JSON. `line` has no line break.
 fn decode_frame(line: &Bytes, deflated: &[u8]) -> Result<Bytes, FrameError> {
     let json = match line.get(PREFIX_BYTES - 1) {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, broadcast, oneshot, watch};
 use super::addresses::{Location, PeerAddresses};
 use super::body::{BudgetShare, read_body};
 use super::envelope::{self, LocalPeer};
+use super::message_log::{MessageLine, Unanswered};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
 use super::{CHECK, PROBE, PeerError};
 use crate::observe::history::HistoryRecorder;
@@ -108,6 +110,8 @@ pub struct LinkPool {
     traffic: TrafficCounters,
     history: HistoryRecorder,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
+    /// Stays empty unless the messages are logged.
+    pub(super) unanswered: Unanswered,
     /// By Raft address. `timeouts` has the methods.
     pub(super) round_trips: Arc<Mutex<BTreeMap<String, PeerRoundTrips>>>,
 }
@@ -145,6 +149,7 @@ impl LinkPool {
             became_idle: Arc::default(),
             resets: broadcast::Sender::new(RESETS_MAX),
             versions: Arc::default(),
+            unanswered: Unanswered::default(),
             round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
         }
@@ -389,6 +394,11 @@ impl Link {
         &self.addr
     }
 
+    /// Returns the peer's name, or its address if the name is not known.
+    pub(super) fn peer_name(&self) -> &str {
+        self.name.as_ref().map_or(&self.addr, NodeName::as_str)
+    }
+
     /// Counts a positive response, such as a granted vote. The link does not interpret responses,
     /// so the caller must report these.
     pub fn record_granted(&self, kind: RpcKind) {
@@ -420,11 +430,14 @@ impl Link {
         json: Bytes,
         timeout: Duration,
     ) -> Result<A, PeerError> {
+        let mut line = MessageLine::begin(self, path, &json);
         let rpc = async {
             let response = self.send_bytes(Method::POST, path, json).await?;
-            self.read(response).await
+            self.read(response, &mut line).await
         };
-        self.counted(self.kind(path), self.with_timeout(timeout, rpc)).await
+        let result = self.counted(self.kind(path), self.with_timeout(timeout, rpc)).await;
+        line.end(&result);
+        result
     }
 
     /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
@@ -446,8 +459,11 @@ impl Link {
             notify.send_replace(());
         });
         let notify_sent = Arc::clone(&notify);
+        let sent_bytes = Arc::new(AtomicUsize::new(0));
+        let mut line = MessageLine::begin_streamed(self, path, &sent_bytes);
         let body = body.map_frame(move |frame| {
             notify_sent();
+            sent_bytes.fetch_add(frame.data_ref().map_or(0, Bytes::len), Ordering::Relaxed);
             frame
         });
         let rpc = async {
@@ -461,18 +477,20 @@ impl Link {
                     frame
                 })
             });
-            self.read(response).await
+            self.read(response, &mut line).await
         };
         let idle_timeout = self.extended(idle_timeout);
         let idle =
             async { while tokio::time::timeout(idle_timeout, progress.changed()).await.is_ok() {} };
-        self.counted(self.kind(path), async {
+        let rpc = async {
             tokio::select! {
                 result = rpc => result,
                 () = idle => Err(self.timeout_error(idle_timeout)),
             }
-        })
-        .await
+        };
+        let result = self.counted(self.kind(path), rpc).await;
+        line.end(&result);
+        result
     }
 
     /// Sends a GET request and returns the response, whose body stays open until the peer stops.
@@ -484,14 +502,18 @@ impl Link {
         path: &str,
         timeout: Duration,
     ) -> Result<Response<Incoming>, PeerError> {
-        self.with_timeout(timeout, async {
+        let mut line = MessageLine::begin(self, path, b"");
+        let rpc = async {
             let response = self.send_bytes(Method::GET, path, Bytes::new()).await?;
+            line.respond(response.status(), b"");
             match response.status() {
                 StatusCode::OK => Ok(response),
                 status => Err(self.rejected(status, String::new())),
             }
-        })
-        .await
+        };
+        let result = self.with_timeout(timeout, rpc).await;
+        line.end(&result);
+        result
     }
 
     /// Classifies a request for the traffic counters. The paths are defined in other modules.
@@ -658,7 +680,11 @@ impl Link {
         })
     }
 
-    async fn read<A, B>(&self, mut response: Response<B>) -> Result<A, PeerError>
+    async fn read<A, B>(
+        &self,
+        mut response: Response<B>,
+        line: &mut MessageLine,
+    ) -> Result<A, PeerError>
     where
         A: DeserializeOwned,
         B: hyper::body::Body<Data = Bytes, Error = hyper::Error>,
@@ -672,6 +698,7 @@ impl Link {
         let bytes_max = if is_authenticated { PEER_BODY_BYTES_MAX } else { JOIN_BODY_BYTES_MAX };
         let body = read_body(response.into_body(), bytes_max, &mut BudgetShare::default()).await;
         let body = body.map_err(|error| self.unreachable(format!("the response: {error}")))?;
+        line.respond(status, &body);
         let connection = pooled
             .filter(|pooled| pooled.is_reusable)
             .and_then(|pooled| pooled.connection.lock().take());

@@ -10,6 +10,7 @@ pub mod body;
 pub mod envelope;
 pub mod frames;
 pub mod link;
+mod message_log;
 pub mod round_trip;
 pub mod routes;
 pub mod stream;

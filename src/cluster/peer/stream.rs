@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::PeerError;
 use super::frames::{FrameError, FrameReader};
 use super::link::Link;
+use super::message_log::StreamLines;
 use crate::observe::traffic::RpcEvent;
 
 /// Capacity of the outgoing queue. The sender blocks when it is full.
@@ -25,7 +26,9 @@ const QUEUED_FRAMES_MAX: usize = 2;
 /// The sending half of a stream. Dropping it ends the request body.
 pub struct StreamSender {
     link: Link,
+    path: &'static str,
     kind: RpcKind,
+    lines: StreamLines,
     frames: mpsc::Sender<Result<Bytes, io::Error>>,
 }
 
@@ -34,6 +37,7 @@ pub struct StreamReceiver {
     /// The link on which the stream was opened.
     pub link: Link,
     kind: RpcKind,
+    lines: StreamLines,
     responses: FrameReader<Incoming>,
     /// A received response that an injected fault is delaying.
     delayed: Option<Bytes>,
@@ -49,11 +53,14 @@ impl Link {
         first: Bytes,
         timeout: Duration,
     ) -> (StreamSender, impl Future<Output = Result<StreamReceiver, PeerError>>) {
+        let lines = StreamLines::default();
+        lines.begin(self, path, &first);
         let (frames, mut queue) = mpsc::channel(QUEUED_FRAMES_MAX);
         let rest = stream::poll_fn(move |context| queue.poll_recv(context));
         let body = dial::streamed(stream::iter([Ok(first)]).chain(rest));
         let kind = self.kind(path);
         self.counts.count(kind, RpcEvent::Sent);
+        let sender = StreamSender { link: self.clone(), path, kind, lines: lines.clone(), frames };
         let request = async move {
             let response = self.send(Method::POST, path, body, None).await?;
             match response.status() {
@@ -63,11 +70,14 @@ impl Link {
         };
         let opening = async move {
             let opened = self.with_timeout(timeout, request).await;
-            let response = opened.inspect_err(|_| self.counts.count(kind, RpcEvent::Lost))?;
-            let responses = FrameReader::new(response.into_body());
-            Ok(StreamReceiver { link: self.clone(), kind, responses, delayed: None })
+            if opened.is_err() {
+                self.counts.count(kind, RpcEvent::Lost);
+                lines.take_oldest().end(&opened);
+            }
+            let responses = FrameReader::new(opened?.into_body());
+            Ok(StreamReceiver { link: self.clone(), kind, lines, responses, delayed: None })
         };
-        (StreamSender { link: self.clone(), kind, frames }, opening)
+        (sender, opening)
     }
 }
 
@@ -81,6 +91,7 @@ impl StreamSender {
     /// If cancelled, the frame may or may not be sent.
     pub async fn send(&self, frame: Bytes) -> Result<(), PeerError> {
         self.link.counts.count(self.kind, RpcEvent::Sent);
+        self.lines.begin(&self.link, self.path, &frame);
         self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
         sent.map_err(|_| self.link.unreachable("the connection is closed"))
@@ -111,6 +122,7 @@ impl StreamReceiver {
         self.link.apply_faults(TrafficFlow::In).await;
         let Some(json) = self.delayed.take() else { return Ok(None) };
         self.link.counts.count(self.kind, RpcEvent::Responded);
+        self.lines.take_oldest().respond(StatusCode::OK, &json);
         serde_json::from_slice(&json).map(Some).map_err(|error| self.link.malformed(error))
     }
 

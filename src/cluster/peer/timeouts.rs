@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use stegcluster_platform::clock;
 
 use super::link::{Lane, Link, LinkPool};
+use super::message_log::MessageLine;
 use super::round_trip::{RTO_MAX, RoundTrip};
 use super::{PROBE, PeerError, ROUND_TRIPS_PER_REQUEST};
 
@@ -159,9 +160,16 @@ impl Link {
         drop(peers);
         let link = self.on_lane(Lane::Measurement);
         self.rt().spawn_until_stop("measurement", async move {
-            let probe = link.send_bytes(Method::POST, PROBE, Bytes::from_static(b"null"));
-            // Ignore the result: any response is a sample, even a rejection.
-            let _ = tokio::time::timeout(RTO_MAX, probe).await;
+            let json = Bytes::from_static(b"null");
+            let mut line = MessageLine::begin(&link, PROBE, &json);
+            let probe = link.send_bytes(Method::POST, PROBE, json);
+            // Any response is a sample, even a rejection.
+            let result = tokio::time::timeout(RTO_MAX, probe).await;
+            let result = result.unwrap_or_else(|_| Err(link.timeout_error(RTO_MAX)));
+            if let Ok(response) = &result {
+                line.respond(response.status(), b"");
+            }
+            line.end(&result);
             if let Some(peer) = link.links.round_trips.lock().get_mut(link.addr()) {
                 peer.is_measuring = false;
             }

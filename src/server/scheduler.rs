@@ -6,15 +6,17 @@
 //!
 //! Three rules protect the node's own user from *visitors*, the clients on other machines:
 //! 1. Both have threads of their own, so the kernel divides the cores between them.
-//! 2. Visitors together get half of the memory for jobs, and three quarters of that for bodies.
-//!    Only a job may be larger, and it is then the only one of all visitors. So a small node still
-//!    marks a photo for another machine.
+//! 2. The jobs of all visitors get half of the budget for jobs, and their bodies get three quarters
+//!    of the budget for bodies. A single job may be larger, and it is then the only one of all
+//!    visitors. So a small node still marks a photo for another machine.
 //! 3. A visitor that has held memory for long is disconnected when it is in the way of the own
 //!    user. Otherwise a slow image could block a photo that needs more than the rest.
 //!
-//! Two rules protect visitors from a slow one among them:
+//! Three rules protect visitors from a slow one among them:
 //! 1. One address gets half of each budget. So its uploads leave a quarter to the other visitors.
 //! 2. A response no longer counts towards the share of all visitors, but only towards its address.
+//! 3. A job that does not fit beside the unread responses leaves the queue until it does. Otherwise
+//!    all jobs behind it would wait for a slow reader.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -34,7 +36,7 @@ use stegcluster_imaging::cancel::CancelFlag;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::{ClientRt, lower_priority};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -175,11 +177,25 @@ impl Scheduler {
                 (&self.visitor_threads, bytes.min(self.jobs.address_share_bytes / 2))
             }
         };
-        let waiting = async {
-            let _queued = QueuedJob::new(self);
+        let wait_in_queue = || async move {
             let client_share = self.jobs.client_share(requester, client_bytes).await;
             let thread = acquire(threads, 1).await;
             (thread, self.jobs.wait_for(requester, client_share, bytes).await)
+        };
+        // The own user evicts the slow readers instead.
+        let fits = |response_bytes: u64| {
+            matches!(requester, Requester::Own) || bytes + response_bytes <= self.jobs.bytes()
+        };
+        let waiting = async {
+            let _queued = QueuedJob::new(self);
+            loop {
+                self.jobs.wait_for_response_bytes(fits).await;
+                tokio::select! {
+                    biased;
+                    admitted = wait_in_queue() => return admitted,
+                    () = self.jobs.wait_for_response_bytes(|bytes| !fits(bytes)) => {}
+                }
+            }
         };
         let busy = SchedulerError::Busy { timeout: self.queue_timeout };
         let (thread, memory) = timeout(self.queue_timeout, waiting).await.map_err(|_| busy)?;
@@ -253,6 +269,8 @@ pub struct Budget {
     address_share_bytes: u64,
     visitor_share: Arc<Semaphore>,
     visitor_share_bytes: u64,
+    /// The memory of the responses that have not been read to their end.
+    response_bytes: watch::Sender<u64>,
     /// The sum of all uploads so far.
     arrived_bytes: AtomicU64,
     /// Notified while the own user waits for visitors.
@@ -271,6 +289,7 @@ impl Budget {
             address_share_bytes: bytes / 2,
             visitor_share: semaphore(visitor_share_bytes),
             visitor_share_bytes,
+            response_bytes: watch::Sender::new(0),
             arrived_bytes: AtomicU64::new(0),
             wanted: Arc::default(),
             queue_timeout,
@@ -331,6 +350,13 @@ impl Budget {
         }
     }
 
+    /// Waits until the memory of the unread responses meets `condition`.
+    async fn wait_for_response_bytes(&self, condition: impl Fn(u64) -> bool) {
+        let mut response_bytes = self.response_bytes.subscribe();
+        // This cannot fail, because `self` has the sender.
+        let _ = response_bytes.wait_for(|bytes| condition(*bytes)).await;
+    }
+
     /// Waits for `bytes` of the share of the own user, or of a visitor's address.
     async fn client_share(&self, requester: &Requester, bytes: u64) -> OwnedSemaphorePermit {
         let share = match requester {
@@ -357,6 +383,7 @@ impl Budget {
         client_share: OwnedSemaphorePermit,
         bytes: u64,
     ) -> Reservation {
+        let response = ResponseCount { total: self.response_bytes.clone(), bytes: 0 };
         match requester {
             Requester::Own => {
                 let mut acquiring = std::pin::pin!(acquire(&self.all, permits(bytes)));
@@ -366,14 +393,20 @@ impl Budget {
                         Err(_) => self.wanted.notify_waiters(),
                     }
                 };
-                Reservation { memory, client_share, visitor_share: None, _eviction: None }
+                Reservation { memory, client_share, visitor_share: None, response, _eviction: None }
             }
             Requester::Visitor { connection, .. } => {
                 let share_bytes = bytes.min(self.visitor_share_bytes);
                 let visitor_share = Some(acquire(&self.visitor_share, permits(share_bytes)).await);
                 let memory = acquire(&self.all, permits(bytes)).await;
                 let eviction = self.evict_when_wanted(connection.clone());
-                Reservation { memory, client_share, visitor_share, _eviction: Some(eviction) }
+                Reservation {
+                    memory,
+                    client_share,
+                    visitor_share,
+                    response,
+                    _eviction: Some(eviction),
+                }
             }
         }
     }
@@ -396,6 +429,7 @@ pub struct Reservation {
     client_share: OwnedSemaphorePermit,
     /// Only a visitor has this, until its response is ready.
     visitor_share: Option<OwnedSemaphorePermit>,
+    response: ResponseCount,
     /// Only a visitor has this task.
     _eviction: Option<AbortOnDropHandle<()>>,
 }
@@ -413,7 +447,30 @@ impl Reservation {
     /// Returns the reservation of a response of `bytes`, for which other visitors need not wait.
     pub fn into_response(mut self, bytes: u64) -> Self {
         self.shrink(bytes);
+        self.response.set(self.memory.num_permits() as u64 * PERMIT_BYTES);
         Self { visitor_share: None, ..self }
+    }
+}
+
+/// A reservation's part of [`Budget::response_bytes`], which is zero until its response is ready.
+#[derive(Debug)]
+struct ResponseCount {
+    total: watch::Sender<u64>,
+    bytes: u64,
+}
+
+impl ResponseCount {
+    fn set(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if before != bytes {
+            self.total.send_modify(|total| *total = *total - before + bytes);
+        }
+    }
+}
+
+impl Drop for ResponseCount {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 
@@ -545,6 +602,22 @@ mod tests {
         assert!(poll!(&mut third).is_pending());
         scheduler.run(&other, 110 * MIB, drop).await.unwrap();
         assert!(poll!(&mut third).is_pending());
+    }
+
+    #[tokio::test]
+    async fn job_that_does_not_fit_beside_an_unread_response_lets_others_pass() {
+        let scheduler = scheduler();
+        let [reader, other] = [1, 2].map(visitor_at);
+        let memory = scheduler.run(&reader, 160 * MIB, |memory| memory).await.unwrap();
+        let mut large = pin!(scheduler.run(&reader, 160 * MIB, drop));
+        assert!(poll!(&mut large).is_pending(), "it is now the first in the queue");
+        let response = memory.into_response(40 * MIB);
+        tokio::select! {
+            result = &mut large => panic!("the large job has ended: {result:?}"),
+            result = scheduler.run(&other, MIB, drop) => result.unwrap(),
+        }
+        drop(response);
+        large.await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

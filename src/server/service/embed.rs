@@ -274,11 +274,11 @@ impl Service {
                 params.passphrase.is_some(),
             )
         };
-        if wants_changes {
-            // The comparison is part of the job. A job of its own would wait for memory while it
-            // holds that of the image, and many such jobs would block each other.
-            let comparison = cost::compare(&info, &info) + info.raster_bytes;
-            cost = cost.max(comparison.min(self.deps().scheduler.jobs.bytes()));
+        // The comparison is part of the job. A job of its own would wait for memory while it holds
+        // that of the image, and many such jobs would block each other.
+        let comparison = cost::compare(&info, &info) + info.raster_bytes;
+        if wants_changes && comparison <= self.deps().scheduler.jobs.bytes() {
+            cost = cost.max(comparison);
         }
         let codec = Arc::clone(&self.inner.codec);
         let input = Arc::clone(input);

@@ -33,9 +33,9 @@ const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a node needs to detect an unresponsive peer after a status request.
 pub const STATUS_DELAY: Duration = Duration::from_millis(700);
-/// The timeout of a status request that a fault cannot do without. On a hotspot that uploads fill,
-/// a request waits for more than a second behind them.
-pub(crate) const NEEDED_STATUS_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout for a node that must respond before a fault can be injected. While phones upload
+/// photos over the same hotspot, a request waits for more than a second.
+pub(crate) const CONGESTED_STATUS_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for a node that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_POLL: Duration = Duration::from_millis(100);
@@ -896,7 +896,7 @@ impl Cluster {
         // Without a local node, a trusted seed is the only way for admin requests.
         let own = self.seeds.with_list(own.filter(|it| it.is_trusted() || !relays.is_empty()));
         let started = clock::now();
-        let own = fetch_statuses(own, NEEDED_STATUS_TIMEOUT);
+        let own = fetch_statuses(own, CONGESTED_STATUS_TIMEOUT);
         let round_trip = round_trip(&own, started.elapsed());
         let cause = own.iter().find_map(|(_, status)| status.as_ref().err());
         let own = own.iter().filter_map(|(server, status)| Some((server, status.as_ref().ok()?)));

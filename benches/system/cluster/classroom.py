@@ -164,7 +164,8 @@ def play(binary, photo, directory):
     print("| run | requests of `bench` per second | share of the first run | failed |\n|---|---|---|---|")
     for name, (rate, failed) in runs.items():
         print(f"| {name} | {rate:.0f} | {rate / alone_rate:.2f} | {failed} |")
-    print(f"\nAn idle tab took {tab_mbit_s:.2f} Mbit/s. The new leader was elected after {failover['elected_ms']:.0f} ms.")
+    print(f"\nAn idle tab took {tab_mbit_s:.2f} Mbit/s.")
+    print(f"The new leader was elected after {failover['elected_ms']:.0f} ms.")
     print(f"All {PHONES} phones got their image, after {min(seconds):.0f} to {max(seconds):.0f} s.")
     print(f"{sum(attempts) - PHONES} of them sent their photo again.")
     return runs["tabs"][0] >= RATE_SHARE_MIN * alone_rate and not any(failed for _, failed in runs.values())

@@ -164,7 +164,7 @@ pub fn send_tracked(
             post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_read }))
         }
     };
-    let response = check_status(server, result)?;
+    let response = check_status(server, result, on_progress)?;
     let value = header::<String>(&response, DURABILITY);
     let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
     let body = read_body(server, response, on_progress)?;
@@ -201,13 +201,14 @@ pub fn stream(
         .timeout_recv_response(Some(timeout))
         .timeout_per_read(Some(CLIENT_SILENCE_MAX.max(timeout)))
         .build();
-    Ok(check_status(server, request.call())?.into_body().into_reader())
+    Ok(check_status(server, request.call(), &|_| {})?.into_body().into_reader())
 }
 
 /// Turns everything but a 2xx response into an error.
 fn check_status(
     server: &str,
     result: Result<Response<Body>, ureq::Error>,
+    on_progress: &dyn Fn(Progress),
 ) -> ClientResult<Response<Body>> {
     let response = result.map_err(|error| classify(server, &error))?;
     let status = response.status();
@@ -216,7 +217,7 @@ fn check_status(
     }
     // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
     let retry_after = header(&response, "retry-after").map(Duration::from_secs);
-    let body = read_body(server, response, &|_| {})?;
+    let body = read_body(server, response, on_progress)?;
     Err(ClientError::rejected(server, status.as_u16(), retry_after, &body))
 }
 

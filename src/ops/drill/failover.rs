@@ -16,7 +16,7 @@ use super::{DrillError, Result};
 use crate::client::{
     Client, ClientError, RetryPolicy, Server, Servers, StopSignal, shows_new_leader,
 };
-use crate::discovery::NEEDED_STATUS_TIMEOUT;
+use crate::discovery::CONGESTED_STATUS_TIMEOUT;
 use crate::fleet::poll_until;
 use crate::measurement::Measurement;
 
@@ -114,10 +114,13 @@ impl Drill<'_> {
     fn leader(&self, status: &ClusterStatus) -> Result<Victim> {
         let name = status.leader_id.clone();
         let name = name.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
-        let statuses = self.client.statuses(NEEDED_STATUS_TIMEOUT);
-        statuses.iter().flatten().for_each(|status| self.leaders.record_status(status));
         let is_leader = |it: &ClusterStatus| it.node.as_ref() == Some(&name);
-        let Some(index) = statuses.iter().position(|it| it.as_ref().is_ok_and(is_leader)) else {
+        let find = |timeout| {
+            self.poll_statuses_within(timeout)
+                .iter()
+                .position(|it| it.as_ref().is_some_and(is_leader))
+        };
+        let Some(index) = find(STATUS_TIMEOUT).or_else(|| find(CONGESTED_STATUS_TIMEOUT)) else {
             return Err(DrillError::NotReady(format!(
                 "the leader {name} does not respond to this host; see `stegcluster status`"
             )));

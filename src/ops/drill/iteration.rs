@@ -87,8 +87,13 @@ impl<'a> Drill<'a> {
 
     /// Returns each node's status in server order, or `None` for an unresponsive node.
     pub fn poll_statuses(&self) -> Vec<Option<ClusterStatus>> {
+        self.poll_statuses_within(STATUS_TIMEOUT)
+    }
+
+    /// Like [`Self::poll_statuses`], with another timeout.
+    pub fn poll_statuses_within(&self, timeout: Duration) -> Vec<Option<ClusterStatus>> {
         let statuses: Vec<Option<ClusterStatus>> =
-            self.client.statuses(STATUS_TIMEOUT).into_iter().map(Result::ok).collect();
+            self.client.statuses(timeout).into_iter().map(Result::ok).collect();
         statuses.iter().flatten().for_each(|status| self.leaders.record_status(status));
         statuses
     }

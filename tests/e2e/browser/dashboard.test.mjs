@@ -143,7 +143,7 @@ describe("three nodes", () => {
         const send = fetch;
         globalThis.uploaded = [];
         globalThis.fetch = (url, init) => {
-          if (init?.body instanceof FormData) uploaded.push(...[...init.body.values()].filter((value) => value.size > 1000).map((file) => file.name));
+          if (init?.body instanceof FormData) globalThis.uploaded.push(...[...init.body.values()].filter((value) => value.size > 1000).map((file) => file.name));
           return send(url, init);
         };
       });
@@ -156,7 +156,7 @@ describe("three nodes", () => {
       await page.getByLabel("No, I send it as a file").check();
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
-      assert.deepEqual(await page.evaluate(() => uploaded), ["photo.jpg", "photo.jpg"]);
+      assert.deepEqual(await page.evaluate(() => globalThis.uploaded), ["photo.jpg", "photo.jpg"]);
     });
   });
 

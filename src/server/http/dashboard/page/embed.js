@@ -69,10 +69,12 @@ function capacityOfCover() {
   const body = new FormData();
   body.set("cover", cover.file);
   body.set("encrypted", "true");
-  if (isRobust()) body.set("robust", "true");
+  const robust = isRobust();
+  if (robust) body.set("robust", "true");
   const capacity = requestJson("/api/v1/capacity", { method: "POST", body });
   capacity.catch((error) => {
-    if (error.isTransient && coverCapacity === capacity) coverCapacity = null;
+    // The cover may still suit the other methods.
+    if ((error.isTransient || robust) && coverCapacity === capacity) coverCapacity = null;
   });
   coverCapacity = capacity;
   return capacity;
@@ -138,9 +140,11 @@ async function embed({ signal, progress, show }) {
   const send = () => requestJson("/api/v1/embed", { method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
   const response = await send().catch((error) => {
     // The node cannot repeat the image whose response was lost.
-    if (error.code !== "idempotency_conflict") throw error;
+    if (error.code === "idempotency_conflict") embedId = newId();
+    // A node of version 0.6.0 does not know this field.
+    else if (error.status === 400 && error.message.includes("changes")) body.delete("changes");
+    else throw error;
     signal.throwIfAborted();
-    embedId = newId();
     return send();
   });
   signal.throwIfAborted();

@@ -125,7 +125,10 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
 
     // The cache proposes the file, but it has other pixels now.
     fs::write(sender.path("photo.png"), OTHER_PHOTO).unwrap();
-    sender.run(port, "trace poster.bmp", 3);
+    let left_out = "left out 1 original that was moved, changed or deleted";
+    assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
+    fs::remove_file(sender.path("photo.png")).unwrap();
+    assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
     sender.run(port, "records forget --yes --for photo", 0);
     assert_eq!(sender.cache_entries(), 0);
 }

@@ -4,15 +4,16 @@
 //! The cache is a private directory, which may be deleted at any time. Each file is named after the
 //! pixel digest of an original. It has a checksum and the original's keypoints, and neither a path
 //! nor pixels. The cache only proposes originals: a node checks the pixels of each that it gets.
+//! If an original was edited before its first search, its entry only notes that.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_imaging::decode::ImageFile;
@@ -26,6 +27,7 @@ use crate::output;
 
 /// The cache's path in the user's cache directory.
 const CACHE_DIR: &str = "originals";
+const HAS_CHANGED: &str = "the image has changed";
 
 /// The cache of one user.
 pub struct FeatureCache {
@@ -56,17 +58,28 @@ impl FeatureCache {
         sha256: Digest,
         pixel_digest: Digest,
     ) -> Result<CoarseFeatures> {
-        if let Some(features) = self.get(pixel_digest) {
+        let entry = self.read(pixel_digest);
+        if let Some(features) = entry.as_deref().and_then(CoarseFeatures::from_bytes) {
             return Ok(features);
         }
+        let changed_entry = changed_entry(path)?;
+        ensure!(entry.as_ref() != Some(&changed_entry), HAS_CHANGED);
         let file = files::read(path, FILES_BYTES_MAX)?;
         // The pixel digest of a PNG needs decoding, so compare the cheaper digest first.
         let is_unchanged = Digest::sha256(&file) == sha256
             || ImageFile::open(&file)?.pixel_digest()? == pixel_digest;
-        ensure!(is_unchanged, "the image has changed");
+        if !is_unchanged {
+            self.write(pixel_digest, &changed_entry);
+            bail!(HAS_CHANGED);
+        }
         let features = CoarseFeatures::new(&Original::open(&file, sha256)?);
+        self.write(pixel_digest, &features.to_bytes());
+        Ok(features)
+    }
+
+    fn write(&self, pixel_digest: Digest, content: &[u8]) {
         if let Some(dir) = &self.dir
-            && let Err(cause) = store(dir, pixel_digest, &features)
+            && let Err(cause) = store(dir, pixel_digest, content)
         {
             self.write_warning.call_once(|| {
                 let dir = dir.escaped();
@@ -75,17 +88,13 @@ impl FeatureCache {
                 ));
             });
         }
-        Ok(features)
     }
 
     /// Returns `None` if the entry is missing, corrupt, or of another version.
-    fn get(&self, pixel_digest: Digest) -> Option<CoarseFeatures> {
+    fn read(&self, pixel_digest: Digest) -> Option<Vec<u8>> {
         let entry = fs::read(self.dir.as_ref()?.join(pixel_digest.to_string())).ok()?;
-        let (stored_checksum, features) = entry.split_first_chunk()?;
-        if Digest(*stored_checksum) != checksum(pixel_digest, features) {
-            return None;
-        }
-        CoarseFeatures::from_bytes(features)
+        let (stored_checksum, content) = entry.split_first_chunk()?;
+        (Digest(*stored_checksum) == checksum(pixel_digest, content)).then(|| content.to_vec())
     }
 
     /// Deletes all files but the entries of `pixel_digests`.
@@ -107,19 +116,25 @@ impl FeatureCache {
     }
 }
 
+/// Returns the entry which says that the file at `path`, as it is now, has other pixels.
+fn changed_entry(path: &Path) -> Result<Vec<u8>> {
+    let file = fs::metadata(path).with_context(|| format!("cannot read {}", path.escaped()))?;
+    let version = format!("{} {} {} {}", file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+    Ok(format!("changed {}", Digest::sha256(version.as_bytes())).into_bytes())
+}
+
 /// Writes an entry, which only this user can read. A power cut may corrupt it.
-fn store(dir: &Path, pixel_digest: Digest, features: &CoarseFeatures) -> std::io::Result<()> {
+fn store(dir: &Path, pixel_digest: Digest, content: &[u8]) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(dir)?;
-    let features = features.to_bytes();
     let mut draft = NamedTempFile::new_in(dir)?;
-    draft.write_all(&checksum(pixel_digest, &features).0)?;
-    draft.write_all(&features)?;
+    draft.write_all(&checksum(pixel_digest, content).0)?;
+    draft.write_all(content)?;
     draft.persist(dir.join(pixel_digest.to_string()))?;
     Ok(())
 }
 
-fn checksum(pixel_digest: Digest, features: &[u8]) -> Digest {
-    Digest::sha256_parts([&CoarseFeatures::VERSION.to_le_bytes()[..], &pixel_digest.0, features])
+fn checksum(pixel_digest: Digest, content: &[u8]) -> Digest {
+    Digest::sha256_parts([&CoarseFeatures::VERSION.to_le_bytes()[..], &pixel_digest.0, content])
 }
 
 #[cfg(test)]
@@ -143,7 +158,8 @@ mod tests {
         };
 
         fs::write(&photo, include_bytes!("../../../assets/dandelions.jpg")).unwrap();
-        assert!(features().is_none() && !entry.exists(), "another image has the path");
+        assert!(features().is_none(), "another image has the path");
+        assert_eq!(cache.read(pixel_digest), changed_entry(&photo).ok());
         fs::write(&photo, PHOTO).unwrap();
         let first = features().unwrap();
         for path in [&entry, files::parent_dir(&entry)] {

@@ -120,14 +120,15 @@ impl OriginalList {
         self.write(&all.unique_by(|entry| (entry.path.clone(), entry.pixel_digest)).collect_vec())
     }
 
-    /// Removes each path that has `name` as whole words, by the rule for titles. If there is one,
-    /// `cache` keeps only the entries of the other listed images.
+    /// Removes each path that has `name` as whole words, by the rule for titles. `cache` keeps only
+    /// the entries of the other listed images, because the paths of its further entries are unknown.
     ///
     /// # Errors
     /// The list or the cache cannot be read or written.
     pub fn forget(&self, name: &Recipient, cache: &FeatureCache) -> Result<ForgottenPaths> {
         let mut forgotten = ForgottenPaths::default();
         if self.read()?.is_empty() {
+            cache.retain(&BTreeSet::new())?;
             return Ok(forgotten);
         }
         let _lock = self.lock()?;
@@ -138,19 +139,19 @@ impl OriginalList {
             match search.find_in(&entry.path.to_string_lossy()) {
                 Occurrence::Certain => dropped.push(entry),
                 Occurrence::Possible => {
-                    forgotten.similar.push(entry.path.clone());
+                    if !forgotten.similar.contains(&entry.path) {
+                        forgotten.similar.push(entry.path.clone());
+                    }
                     kept.push(entry);
                 }
                 Occurrence::Absent => kept.push(entry),
             }
         }
-        if !dropped.is_empty() {
-            // The cache comes first: after an error, a repeated erasure still finds the paths.
-            let digests = |entries: &[ListedOriginal]| -> BTreeSet<Digest> {
-                entries.iter().map(|entry| entry.pixel_digest).collect()
-            };
-            cache.retain(&(&digests(&kept) - &digests(&dropped)))?;
-        }
+        // The cache comes first: after an error, a repeated erasure still finds the paths.
+        let digests = |entries: &[ListedOriginal]| -> BTreeSet<Digest> {
+            entries.iter().map(|entry| entry.pixel_digest).collect()
+        };
+        cache.retain(&(&digests(&kept) - &digests(&dropped)))?;
         self.write(&kept)?;
         forgotten.dropped = dropped.iter().unique_by(|entry| &entry.path).count();
         Ok(forgotten)

@@ -29,7 +29,6 @@ pub(super) enum Property {
     /// A coordinate as XMP states it, such as `52,30.5N`.
     Latitude,
     Longitude,
-    /// This and all later properties are only for marked copies.
     UsageTerms,
     /// The address of a page about the rights.
     WebStatement,
@@ -182,8 +181,20 @@ impl Fields {
 }
 
 impl Property {
+    /// Returns true if a stego image must not get this property, which may identify its sender.
     fn is_only_for_copies(self) -> bool {
-        self >= Self::UsageTerms
+        !matches!(
+            self,
+            Self::Creator
+                | Self::Copyright
+                | Self::Credit
+                | Self::Title
+                | Self::Caption
+                | Self::Keywords
+                | Self::Date
+                | Self::Latitude
+                | Self::Longitude
+        )
     }
 
     fn is_free_text(self) -> bool {

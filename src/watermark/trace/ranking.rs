@@ -16,7 +16,8 @@ use crate::vision::sift::packed::{KEYPOINT_BYTES, PackedFeatures};
 /// The lowest score of an original that is worth a trace. In 173 hard leaks of six photos and six
 /// graphics, the right original had at least 8, and 2 % of the others had this much.
 const SCORE_MIN: f64 = 5.0;
-/// A score that chance hardly gives, even among thousands of originals.
+/// A score that chance hardly gives. It is not tuned, and only decides how early an original is
+/// traced: the last round tries the likely ones too.
 const CLEAR_SCORE_MIN: f64 = 12.0;
 /// About this many pairs of keypoints are compared. So a small crop, which has few, also meets the
 /// finer keypoints of the original.

@@ -4,13 +4,15 @@
 //! The list may have thousands of files. A blind trace usually shows which one is needed, and no
 //! other is opened. If it names nobody, all files are ranked, the newest first.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use anyhow::Result;
-use itertools::Itertools as _;
+use itertools::{Either, Itertools as _};
 use parking_lot::Mutex;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::trace::{LeadKind, TraceResponse};
 use stegcluster_ops::client::{Client, RetryError};
 use stegcluster_types::{Digest, Warning};
@@ -20,7 +22,7 @@ use super::originals::{
     FileRole, ORIGINALS_SKIPPED, Original, Traced, compare_all, guesses, look_up, ranking_for,
     trace_in_batches,
 };
-use crate::files::EscapedPath as _;
+use crate::files::{self, EscapedPath as _};
 use crate::image::feature_cache::FeatureCache;
 use crate::image::original_list::ListedOriginal;
 use crate::{interrupt, output};
@@ -122,8 +124,35 @@ impl Remembered {
             let message = format!("the search with this machine's originals failed: {error:#}");
             search.best.response.warnings.push(Warning::new(ORIGINALS_SKIPPED, message));
         }
-        search.best.private_warnings = self.missing_originals(&search.best.response);
+        let mut warnings = self.missing_originals(&search.best.response);
+        if warnings.is_empty() && !search.best.response.is_traced() {
+            warnings.extend(self.unsearched_warning());
+        }
+        search.best.private_warnings = warnings;
         Ok(search.best)
+    }
+
+    /// Returns a warning if some listed images were not searched, because all their files are gone, or
+    /// have proved to be changed.
+    fn unsearched_warning(&self) -> Option<Warning> {
+        let (present, gone): (Vec<_>, Vec<_>) = self.files.iter().partition_map(|file| {
+            if file.listed.path.is_file() && !file.has_proved_changed() {
+                Either::Left(&file.listed)
+            } else {
+                Either::Right(&file.listed)
+            }
+        });
+        let present: BTreeSet<Digest> = present.iter().map(|it| it.pixel_digest).collect();
+        let gone = gone.iter().filter(|it| !present.contains(&it.pixel_digest));
+        let gone = gone.unique_by(|it| it.pixel_digest).collect_vec();
+        let message = format!(
+            "the search has left out {} that {} moved, changed or deleted, such as {}. If the image may come \
+             from there, pass the unchanged file with --original",
+            counted(gone.len(), "original"),
+            if gone.len() == 1 { "was" } else { "were" },
+            gone.first()?.path.escaped()
+        );
+        Some(Warning::new(ORIGINAL_MISSING, message))
     }
 
     /// Returns a warning for each watermark in `response` whose listed original was looked for in
@@ -135,9 +164,8 @@ impl Remembered {
                 file.listed.has_digest(copy.pixel_digest().unwrap_or(copy.cover_sha256))
             };
             let listed = self.files.iter().filter(is_listed).collect_vec();
-            let is_missing = |file: &&RememberedFile| matches!(file.original.get(), Some(None));
             if let Some(newest) = listed.first()
-                && listed.iter().all(is_missing)
+                && listed.iter().all(|file| file.was_sought_in_vain())
             {
                 warnings.push(newest.missing_warning());
             }
@@ -147,6 +175,18 @@ impl Remembered {
 }
 
 impl RememberedFile {
+    /// Returns true if this command has tried to open the file, and could not use it.
+    fn was_sought_in_vain(&self) -> bool {
+        matches!(self.original.get(), Some(None))
+    }
+
+    /// Like [`Self::was_sought_in_vain`], but false for an unchanged original of another ledger.
+    fn has_proved_changed(&self) -> bool {
+        let is_unchanged = |file: Vec<u8>| Digest::sha256(&file) == self.listed.sha256;
+        self.was_sought_in_vain()
+            && !files::read(&self.listed.path, FILES_BYTES_MAX).is_ok_and(is_unchanged)
+    }
+
     fn missing_warning(&self) -> Warning {
         let path = self.listed.path.escaped();
         let (problem, advice) = match std::fs::File::open(&self.listed.path) {
@@ -285,7 +325,7 @@ impl<'a> Search<'a, '_> {
     /// Warns if nobody is named, and the image resembles more originals than were sent.
     fn warn_of_look_alikes(&mut self, candidates: &[Candidate<'a>]) {
         let is_untried = |(file, resemblance): &&Candidate| {
-            let is_unusable = matches!(file.original.get(), Some(None));
+            let is_unusable = file.was_sought_in_vain();
             resemblance.is_clear() && !is_unusable && !self.was_sent(file)
         };
         let count = candidates.iter().filter(is_untried).count();

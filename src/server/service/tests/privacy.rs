@@ -249,8 +249,8 @@ async fn copy_loses_keywords_with_a_position_and_keeps_the_others() {
         let copy = String::from_utf8_lossy(&copy);
         let is_kept = keep_metadata == Some(true);
         assert_eq!(["52.5163", "13.3777"].map(|text| copy.contains(text)), [is_kept; 2]);
-        // The keywords come from XMP alone, unless all metadata is kept.
-        assert_eq!(["geo:latin", "tower"].map(|text| copy.contains(text)), [true, is_kept]);
+        // The keywords come from XMP alone.
+        assert_eq!(["geo:latin", "tower"].map(|text| copy.contains(text)), [true, false]);
         assert_eq!(warnings.iter().any(|text| text.contains("GPS position")), !is_kept);
     }
 }

@@ -1051,7 +1051,7 @@ test("in solo mode no node is shown as the leader of the cluster, and the page l
       await textIs(page, `#nodes [data-node=${node}]`, /isolated/);
     }
     await page.getByRole("button", { name: `Write to ${leader}` }).click();
-    await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, so each leads only itself\./);
+    await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, and cannot commit\./);
     assert.equal(await page.locator("#nodes .pill.leader, .ring-node.leader").count(), 0);
     await page.getByRole("button", { name: `Restore ${followers[0]}` }).click();
     await textIs(page, "#writes li", /unknown.*A later read/);
@@ -1063,7 +1063,7 @@ test("a node in solo mode embeds and extracts without records, and does not mark
   context.after(() => cluster.stop());
   await until("n1 to be in solo mode", async () => (await cluster.status("n1")).nodes.some((node) => node.mode === "solo"));
   await withPage(cluster.url("n1"), {}, async (page) => {
-    await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. n1 is in solo mode, so it leads only itself\. Embed and Extract work, but make no records\.$/);
+    await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. n1 is in solo mode, and cannot commit\. Embed and Extract work, but make no records\.$/);
     await textIs(page, "#nodes [data-node=n1]", /Leader, solohealthy/);
     assert.equal(await page.locator(".faults:visible").count(), 1, "a node that never started has no menu");
     assert.ok(await fitsWindow(page));

@@ -109,7 +109,7 @@ export function nodes() {
   });
 }
 
-/** Returns true if one of `nodes()` leads only itself, because it reaches no majority. */
+/** Returns true if one of `nodes()` is in solo mode, because it reaches no majority. */
 export const isSolo = (node) => node.mode === "solo" && roleOf(node) !== null;
 
 /** Returns the role of one of `nodes()`, such as "Leader", or null if the node is down. */

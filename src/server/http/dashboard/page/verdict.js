@@ -40,7 +40,7 @@ function powerlessLeaders(all) {
 function soloNodes(all) {
   const names = all.filter(isSolo).map((node) => node.id);
   if (!names.length) return [];
-  return [names.length > 1 ? `${list(names)} are in solo mode, so each leads only itself.` : `${names[0]} is in solo mode, so it leads only itself.`];
+  return [`${list(names)} ${names.length > 1 ? "are" : "is"} in solo mode, and cannot commit.`];
 }
 
 /** Returns what the cluster can still do. */

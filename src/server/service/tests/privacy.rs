@@ -239,18 +239,20 @@ async fn copy_loses_keywords_with_a_position_and_keeps_the_others() {
     let iptc = b"Photoshop 3.0\x008BIM\x04\x04\0\0\0\0\0\x1e\
         \x1c\x02\x19\0\x0fGEO:LON=13.3777\x1c\x02\x19\0\x05tower";
     let jpeg = encode(photo(), ImageFormat::Jpeg);
-    let metadata =
-        [segment(0xe1, xmp), segment(0xed, iptc), segment(0xfe, b"at geo:52.5163,13.3777")]
-            .concat();
-    let image = Bytes::from([&jpeg[..2], &metadata, &jpeg[2..]].concat());
-    for keep_metadata in [None, Some(true)] {
-        let options = MarkOptions { keep_metadata, ..MarkOptions::default() };
-        let (copy, warnings) = mark(image.clone(), options).await;
-        let copy = String::from_utf8_lossy(&copy);
-        let is_kept = keep_metadata == Some(true);
-        assert_eq!(["52.5163", "13.3777"].map(|text| copy.contains(text)), [is_kept; 2]);
-        // The keywords come from XMP alone.
-        assert_eq!(["geo:latin", "tower"].map(|text| copy.contains(text)), [true, false]);
-        assert_eq!(warnings.iter().any(|text| text.contains("GPS position")), !is_kept);
+    let comment = segment(0xfe, b"at geo:52.5163,13.3777");
+    // A copy takes its keywords from only one block, so each needs an image of its own.
+    for (block, position, keyword) in
+        [(segment(0xe1, xmp), "52.5163", "geo:latin"), (segment(0xed, iptc), "13.3777", "tower")]
+    {
+        let image = Bytes::from([&jpeg[..2], &block, &comment, &jpeg[2..]].concat());
+        for keep_metadata in [None, Some(true)] {
+            let options = MarkOptions { keep_metadata, ..MarkOptions::default() };
+            let (copy, warnings) = mark(image.clone(), options).await;
+            let copy = String::from_utf8_lossy(&copy);
+            let is_kept = keep_metadata == Some(true);
+            assert_eq!(copy.contains(position), is_kept);
+            assert!(copy.contains(keyword));
+            assert_eq!(warnings.iter().any(|text| text.contains("GPS position")), !is_kept);
+        }
     }
 }

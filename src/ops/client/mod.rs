@@ -1,6 +1,6 @@
 //! A blocking client of the public API, for our own commands and tests.
 //!
-//! See [`Client`]. `retry` selects the next server, and `error` classifies failures.
+//! See [`Client`]. `retry` decides about the next attempt, and `error` classifies failures.
 //!
 //! Every write carries an idempotency key, so retrying after a lost response is safe.
 
@@ -29,6 +29,7 @@ use ureq::Agent;
 pub use error::{ClientError, RetryError, TransportError};
 pub(crate) use error::{missing_files_advice, recovery_advice};
 pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUT};
+pub use retry::RetryPolicy;
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Provenance, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
@@ -40,8 +41,8 @@ use bodies::{MultipartForm, commit, embed_form, page, record};
 use long_request::LongRequests;
 use parking_lot::Mutex;
 use retry::{
-    Attempts, COOLDOWN, FailedAttempt, NextAttempt, Preference, ServerState, backoff, jittered,
-    next_attempt, retry_delay,
+    COOLDOWN, FailedAttempt, NextAttempt, OutageSign, Preference, Retries, ServerState,
+    TimedAttempts,
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
@@ -56,46 +57,12 @@ use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::auth::SecretText;
-use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Metadata, Method};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
 
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The backoff of a server that a request does not try again.
-const BEYOND_ANY_DEADLINE: Duration = Duration::from_hours(365 * 24);
-
-/// The timeouts and retry limits of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetryPolicy {
-    /// Timeout for connecting. On a slow network, [`Servers::with_round_trip`] extends it.
-    pub connect_timeout: Duration,
-    /// Timeout for one attempt, including the response body. An attempt with a large upload may
-    /// take longer, as long as it makes progress.
-    pub attempt_timeout: Duration,
-    /// Timeout for the request, including all retries.
-    pub total_timeout: Duration,
-    /// How long to retry while no server accepts connections or has a quorum. After that, all
-    /// further requests fail fast. Nodes in solo mode have waited already, so a request that they
-    /// all reject fails at once. `None` disables this circuit breaker.
-    pub outage_timeout: Option<Duration>,
-    /// Maximum number of attempts per request.
-    pub attempts_max: u32,
-}
-
-impl Default for RetryPolicy {
-    /// The attempt timeout exceeds [`stegcluster_api::limits::SUBMIT_TIMEOUT`], so that a slow
-    /// commit does not cause a retry.
-    fn default() -> Self {
-        Self {
-            connect_timeout: Duration::from_millis(300),
-            attempt_timeout: Duration::from_secs(10),
-            total_timeout: Duration::from_secs(30),
-            outage_timeout: None,
-            attempts_max: u32::MAX,
-        }
-    }
-}
 
 /// A successful response, with retry statistics.
 #[derive(Debug, Clone, PartialEq)]
@@ -189,6 +156,12 @@ impl Routing {
             Self::Session(last) => {
                 last.lock().map_or(Preference::LeastBusyFrom(0), Preference::Server)
             }
+        }
+    }
+
+    fn record_success(&self, server_index: usize) {
+        if let Self::Session(last) = self {
+            *last.lock() = Some(server_index);
         }
     }
 }
@@ -481,124 +454,84 @@ impl Client {
         request: &RawRequest,
         parse: impl Fn(RawResponse) -> ClientResult<T>,
     ) -> RetryResult<T> {
-        let started = clock::now();
-        let mut deadline = started + self.policy.total_timeout;
-        let preference = self.routing.preference();
-        let mut tried = vec![Attempts::default(); self.servers.len()];
-        let mut attempts: u32 = 0;
-        let mut outcome_unknown = false;
-        let mut last = ClientError::Stopped;
-        let mut refused_since = started;
+        let mut retries = self.begin_request();
         let watchdog = self.on_slow.map(Watchdog::start);
-        while !self.stop.is_triggered()
-            && attempts < self.policy.attempts_max
-            && self.outage().is_none()
-        {
-            let now = clock::now();
-            let remaining = deadline.saturating_duration_since(now);
-            if remaining.is_zero() {
-                break;
-            }
-            let server_index = match self.begin_attempt(&tried, preference) {
-                NextAttempt::Send(server_index) => server_index,
-                NextAttempt::Wait(wait) if wait >= remaining || self.stop.wait(wait) => break,
-                NextAttempt::Wait(_) => continue,
-            };
-            attempts += 1;
-            tried[server_index].count += 1;
-            let response = self.attempt(server_index, request, remaining);
-            self.end_attempt(server_index, response.as_ref().err());
-            // The time for which a node has worked must leave each other node its attempt.
-            if self.long_requests.is_some() && attempts as usize <= self.servers.len() {
-                deadline += now.elapsed();
-            }
-            let bytes = request.body.as_ref().map_or(0, Vec::len)
-                + response.as_ref().map_or(0, |it| it.body.len());
-            let durability = response.as_ref().ok().and_then(|response| response.durability);
-            let error = match response.and_then(&parse) {
-                Ok(value) => {
-                    if let Routing::Session(last) = &self.routing {
-                        *last.lock() = Some(server_index);
-                    }
-                    let elapsed = clock::now() - started;
-                    return Ok(Response {
-                        value,
-                        server_index,
-                        attempts,
-                        elapsed,
-                        bytes,
-                        durability,
-                    });
+        while let Some(server_index) = self.await_attempt(&retries) {
+            let sent = clock::now();
+            let result = self.attempt(server_index, request, retries.remaining(sent));
+            self.end_attempt(server_index, result.as_ref().err());
+            let result = result.and_then(|raw| {
+                Ok(Response {
+                    server_index,
+                    attempts: retries.failures() + 1,
+                    elapsed: retries.elapsed(clock::now()),
+                    bytes: request.body.as_ref().map_or(0, Vec::len) + raw.body.len(),
+                    durability: raw.durability,
+                    value: parse(raw)?,
+                })
+            });
+            let error = match result {
+                Ok(response) => {
+                    self.routing.record_success(server_index);
+                    return Ok(response);
                 }
                 Err(error) => error,
             };
-            outcome_unknown |= error.outcome_unknown();
-            if let Some(wait) = error.retry_after() {
-                tried[server_index].backoff_until = Some(clock::now() + backoff(wait));
-            }
-            if matches!(error, ClientError::Untrusted { .. }) {
-                // This error is permanent, so skip this server for the rest of the request.
-                tried[server_index].backoff_until = Some(started + BEYOND_ANY_DEADLINE);
-            }
-            let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(watchdog) = &watchdog {
                 watchdog.set_retry_reason(error.retry_message());
             }
-            if !refused {
-                refused_since = clock::now();
+            retries.record(server_index, error.clone(), sent, clock::now());
+            if let Some(sign) = retries.outage_sign(clock::now())
+                && let Some(outage) = self.confirm_outage(sign, error)
+            {
+                self.outage.get_or_init(|| outage);
             }
-            self.detect_outage(&error, attempts, started, refused_since);
-            last = error;
-            if !last.is_retryable() {
-                break;
-            }
-            self.stop.wait(jittered(retry_delay(attempts), 0.5).min(remaining));
         }
-        let last = self.outage().cloned().unwrap_or(last);
-        Err(RetryError { last, attempts, elapsed: clock::now() - started, outcome_unknown })
+        Err(retries.into_error(self.outage(), clock::now()))
     }
 
-    /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`].
-    ///
-    /// The request began at `started`, and has failed `attempts` times. `refused_since` is when
-    /// connections began to fail.
-    fn detect_outage(
-        &self,
-        error: &ClientError,
-        attempts: u32,
-        started: Instant,
-        refused_since: Instant,
-    ) {
-        let Some(timeout) = self.policy.outage_timeout else { return };
-        if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {
-            self.outage.get_or_init(|| error.clone());
-            return;
+    fn begin_request(&self) -> Retries {
+        let timed = match self.long_requests {
+            Some(_) => TimedAttempts::AfterFirstRound,
+            None => TimedAttempts::All,
+        };
+        let preference = self.routing.preference();
+        Retries::new(self.policy, preference, timed, self.servers.len(), clock::now())
+    }
+
+    /// Waits until the next attempt is due, and returns its server. Returns `None` if the request
+    /// must end instead.
+    fn await_attempt(&self, retries: &Retries) -> Option<usize> {
+        while !self.stop.is_triggered() && self.outage().is_none() {
+            // The attempt is counted under this lock, before another thread can choose a server.
+            let mut states = self.states.lock();
+            match retries.next(&states, clock::now()) {
+                NextAttempt::Send(server_index) => {
+                    states[server_index].outstanding += 1;
+                    return Some(server_index);
+                }
+                NextAttempt::Wait(wait) => {
+                    drop(states);
+                    self.stop.wait(wait);
+                }
+                NextAttempt::GiveUp => break,
+            }
         }
-        let is_overdue = error.suggests_no_quorum() && started.elapsed() >= timeout;
-        let may_be_solo = matches!(error, ClientError::Rejected { code: Some(Code::NoQuorum), .. })
-            && attempts as usize >= self.servers.len();
-        if !is_overdue && !may_be_solo {
-            return;
+        None
+    }
+
+    /// Returns the error that opens the circuit breaker, if `sign` is right. `error` is that of the
+    /// last attempt.
+    fn confirm_outage(&self, sign: OutageSign, error: ClientError) -> Option<ClientError> {
+        if sign == OutageSign::NoConnection {
+            return Some(error);
         }
         let statuses: Vec<_> = self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+        let best = statuses.iter().max_by_key(|status| (status.quorum, status.term))?;
         let is_solo =
             |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Solo);
-        if let Some(best) = statuses.iter().max_by_key(|status| (status.quorum, status.term))
-            && !best.quorum
-            && (is_overdue || statuses.iter().all(is_solo))
-        {
-            self.outage.get_or_init(|| ClientError::no_quorum(best));
-        }
-    }
-
-    /// Chooses a server, and counts the attempt before another thread can choose.
-    fn begin_attempt(&self, tried: &[Attempts], preference: Preference) -> NextAttempt {
-        let mut states = self.states.lock();
-        let next = next_attempt(&states, tried, preference, clock::now());
-        if let NextAttempt::Send(server_index) = next {
-            states[server_index].outstanding += 1;
-        }
-        next
+        let has_waited = sign == OutageSign::QuorumOverdue || statuses.iter().all(is_solo);
+        if has_waited && !best.quorum { Some(ClientError::no_quorum(best)) } else { None }
     }
 
     fn end_attempt(&self, server_index: usize, error: Option<&ClientError>) {

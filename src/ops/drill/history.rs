@@ -267,7 +267,8 @@ mod tests {
             ("solo", 1, embedded()),
         ] {
             let no_record = name == "solo";
-            recorder.record(Sample { attempts, outcome, no_record, ..Sample::new(id(name), None) });
+            let sample = Sample::unsent(id(name), clock::now(), outcome);
+            recorder.record(Sample { attempts, no_record, ..sample });
         }
         history.announce(&id("c"));
         history.push(Operation {

@@ -172,8 +172,7 @@ impl Generator<'_> {
                 let clients = self.plan.clients;
                 let cause = format!("overdue and never sent: all {clients} clients were busy");
                 let outcome = Outcome::Failed { cause, is_unknown: false };
-                self.sink
-                    .record(Sample { outcome, ..Sample::new(clock::uuid_v7().into(), Some(due)) });
+                self.sink.record(Sample::unsent(clock::uuid_v7().into(), due, outcome));
             }
         }
     }

@@ -258,8 +258,8 @@ mod tests {
     ) -> Sample {
         let completed = meter.totals().started + Duration::from_millis(at_ms);
         let due = completed - Duration::from_millis(latency_ms);
-        let sample = Sample::new(clock::uuid_v7().into(), Some(due));
-        Sample { sent: due, completed, outcome, server: Some(server), attempts: 1, ..sample }
+        let sample = Sample::unsent(clock::uuid_v7().into(), due, outcome);
+        Sample { sent: due, completed, server: Some(server), attempts: 1, ..sample }
     }
 
     fn failed(cause: &str, is_unknown: bool) -> Outcome {

@@ -48,6 +48,17 @@ pub struct TestData {
     pub method: Option<Method>,
 }
 
+impl TestData {
+    fn embed_request<'a>(&'a self, secret: &'a [u8]) -> EmbedRequest<'a> {
+        EmbedRequest {
+            secret,
+            cover: self.cover.as_deref(),
+            passphrase: self.passphrase.as_deref(),
+            method: self.method,
+        }
+    }
+}
+
 /// The secret of each embed.
 pub enum Secret {
     /// New random bytes for each request.
@@ -131,22 +142,33 @@ pub enum Outcome {
 }
 
 impl Sample {
-    /// Begins the sample of a request that is sent now. `due` is `None` in a closed loop.
-    pub(crate) fn new(id: RecordId, due: Option<Instant>) -> Self {
-        let sent = clock::now();
+    /// Returns the sample of a request that ends now, and was never sent.
+    pub(crate) fn unsent(id: RecordId, due: Instant, outcome: Outcome) -> Self {
+        let now = clock::now();
         Self {
             id,
-            due: due.unwrap_or(sent),
-            sent,
-            completed: sent,
-            outcome: Outcome::Failed { cause: String::new(), is_unknown: false },
+            due,
+            sent: now,
+            completed: now,
+            outcome,
             no_record: false,
             server: None,
             attempts: 0,
             bytes: 0,
         }
     }
+}
 
+/// The figures of the HTTP requests that belong to one [`Sample`]. A roundtrip has two.
+#[derive(Default)]
+struct Traffic {
+    no_record: bool,
+    server: Option<usize>,
+    attempts: u32,
+    bytes: usize,
+}
+
+impl Traffic {
     /// Adds the figures of a successful response, and returns its value.
     fn add<T>(&mut self, result: RetryResult<T>) -> Result<T, RetryError> {
         let response = result?;
@@ -158,14 +180,19 @@ impl Sample {
     }
 }
 
+/// A [`LoadMode`], with what its requests need.
+enum Work {
+    Embed,
+    Extract { image: Vec<u8>, secret: Vec<u8> },
+    Roundtrip,
+    Commit,
+}
+
 /// Sends the requests of one load.
 pub(super) struct Requester<'a> {
     client: &'a Client,
-    mode: LoadMode,
     data: &'a TestData,
-    /// The image that [`LoadMode::Extract`] sends, and the secret in it. Empty in the other modes.
-    image: Vec<u8>,
-    image_secret: Vec<u8>,
+    work: Work,
 }
 
 impl<'a> Requester<'a> {
@@ -175,62 +202,67 @@ impl<'a> Requester<'a> {
         mode: LoadMode,
         data: &'a TestData,
     ) -> Result<Self, RetryError> {
-        let mut requester =
-            Self { client, mode, data, image: Vec::new(), image_secret: Vec::new() };
-        if mode == LoadMode::Extract {
-            requester.image_secret = data.secret.content().into_owned();
-            requester.image =
-                requester.embed(&clock::uuid_v7().into(), &requester.image_secret)?.value;
-        }
-        Ok(requester)
+        let work = match mode {
+            LoadMode::Embed => Work::Embed,
+            LoadMode::Extract => {
+                let secret = data.secret.content().into_owned();
+                let id = clock::uuid_v7().into();
+                let image = client.embed_image(&id, &data.embed_request(&secret))?.value;
+                Work::Extract { image, secret }
+            }
+            LoadMode::Roundtrip => Work::Roundtrip,
+            LoadMode::Commit => Work::Commit,
+        };
+        Ok(Self { client, data, work })
     }
 
-    /// Sends one request, with its retries.
+    /// Sends one request, with its retries. `due` is `None` in a closed loop.
     pub fn send(&self, id: RecordId, due: Option<Instant>) -> Sample {
         // Generate the secret before the clock starts, to exclude that from the latency.
-        let secret = match self.mode {
-            LoadMode::Embed | LoadMode::Roundtrip => self.data.secret.content(),
-            LoadMode::Extract | LoadMode::Commit => Cow::from(&self.image_secret),
+        let secret = match &self.work {
+            Work::Embed | Work::Roundtrip => self.data.secret.content(),
+            Work::Extract { secret, .. } => Cow::from(secret),
+            Work::Commit => Cow::default(),
         };
-        let mut sample = Sample::new(id, due);
-        sample.outcome = self.exchange(&mut sample, &secret).unwrap_or_else(|error| {
-            let is_last = |server: &Server| Some(server.url()) == error.last.server();
-            sample.server = self.client.servers().iter().position(is_last);
-            sample.attempts = sample.attempts.max(error.attempts);
-            Outcome::Failed { cause: error.last.to_string(), is_unknown: error.outcome_unknown }
-        });
-        sample.completed = clock::now();
-        sample
+        let sent = clock::now();
+        let mut traffic = Traffic::default();
+        let outcome = match self.exchange(&id, &secret, &mut traffic) {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                let is_last = |server: &Server| Some(server.url()) == error.last.server();
+                traffic.server = self.client.servers().iter().position(is_last);
+                traffic.attempts = traffic.attempts.max(error.attempts);
+                Outcome::Failed { cause: error.last.to_string(), is_unknown: error.outcome_unknown }
+            }
+        };
+        let Traffic { no_record, server, attempts, bytes } = traffic;
+        let due = due.unwrap_or(sent);
+        let completed = clock::now();
+        Sample { id, due, sent, completed, outcome, no_record, server, attempts, bytes }
     }
 
-    fn exchange(&self, sample: &mut Sample, secret: &[u8]) -> Result<Outcome, RetryError> {
-        let image = match self.mode {
-            LoadMode::Commit => {
-                let record = sample.add(self.client.commit(&sample.id))?;
+    fn exchange(
+        &self,
+        id: &RecordId,
+        secret: &[u8],
+        traffic: &mut Traffic,
+    ) -> Result<Outcome, RetryError> {
+        let embed = || self.client.embed_image(id, &self.data.embed_request(secret));
+        let image = match &self.work {
+            Work::Commit => {
+                let record = traffic.add(self.client.commit(id))?;
                 return Ok(Outcome::Committed(record.stego_sha256));
             }
-            LoadMode::Embed => {
-                return Ok(Outcome::Embedded(sample.add(self.embed(&sample.id, secret))?));
-            }
-            LoadMode::Roundtrip => &sample.add(self.embed(&sample.id, secret))?,
-            LoadMode::Extract => &self.image,
+            Work::Embed => return Ok(Outcome::Embedded(traffic.add(embed())?)),
+            Work::Roundtrip => &traffic.add(embed())?,
+            Work::Extract { image, .. } => image,
         };
         let extracted =
-            sample.add(self.client.extract_bytes(image, self.data.passphrase.as_deref()))?;
+            traffic.add(self.client.extract_bytes(image, self.data.passphrase.as_deref()))?;
         if extracted == secret {
             return Ok(Outcome::Extracted);
         }
         let cause = "the extracted secret differs from the embedded one".to_owned();
         Ok(Outcome::Failed { cause, is_unknown: false })
-    }
-
-    fn embed(&self, id: &RecordId, secret: &[u8]) -> RetryResult<Vec<u8>> {
-        let request = EmbedRequest {
-            secret,
-            cover: self.data.cover.as_deref(),
-            passphrase: self.data.passphrase.as_deref(),
-            method: self.data.method,
-        };
-        self.client.embed_image(id, &request)
     }
 }

@@ -269,7 +269,7 @@ impl FaultTable {
         let times = report.measurement.times();
         text += &self.line([
             &number.to_string(),
-            report.fault,
+            report.fault.as_str(),
             &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
             &format_ms(times.elected_ms),
             &format_ms(times.pause_ms),
@@ -346,7 +346,8 @@ fn details(report: &DrillReport) -> String {
     let summary = &report.summary;
     let mut rows: Vec<Vec<String>> = Vec::new();
     for (fault, stats) in &summary.by_fault {
-        let same = || report.iterations.iter().filter(|iteration| iteration.fault == *fault);
+        let same =
+            || report.iterations.iter().filter(|iteration| iteration.fault.as_str() == *fault);
         let failed = same().map(|iteration| iteration.failed).sum();
         let unknown = same().map(|iteration| iteration.unknown).sum();
         rows.push(row(fault, stats.iterations, &stats.times, failed, unknown));

@@ -142,7 +142,7 @@ fn chart(report: &DrillReport) -> Chart<'_> {
     let event = |(number, it): (usize, &IterationReport)| Event {
         x: it.t_s,
         number,
-        description: it.fault.to_owned(),
+        description: it.fault.to_string(),
     };
     let events = (1..).zip(&report.iterations).map(event).collect();
     Chart { buckets: &report.timeline, rate_rps: None, events }
@@ -177,7 +177,7 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
     let times = iteration.measurement.times();
     vec![
         number.to_string(),
-        iteration.fault.to_owned(),
+        iteration.fault.to_string(),
         format!("{}\u{a0}→\u{a0}{new_leader}", iteration.old_leader),
         time_cell(times.elected_ms),
         time_cell(times.pause_ms),
@@ -214,9 +214,9 @@ mod tests {
     use stegcluster_api::failover::{
         AlignedHistory, Fact, NodeHistory, Observation, Timeline, Times,
     };
-    use stegcluster_ops::drill::DrillPlan;
     use stegcluster_ops::drill::report::{DrillConfig, DrillSummary};
     use stegcluster_ops::drill::timeline::times;
+    use stegcluster_ops::drill::{DrillPlan, FaultKind};
     use stegcluster_ops::measurement::Measurement;
 
     use super::*;
@@ -243,7 +243,7 @@ mod tests {
             Times { elected_ms: elect_ms, caught_up_ms: Some(1234.0), ..timeline.times };
         let measurement = Measurement(Some(timeline));
         IterationReport {
-            fault: "crash",
+            fault: FaultKind::Crash,
             old_leader: "n1".into(),
             new_leader,
             measurement,

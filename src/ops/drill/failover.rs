@@ -38,6 +38,16 @@ struct Victim {
     term: u64,
 }
 
+/// How the leader returns after a fault.
+#[derive(Clone, Copy)]
+enum Comeback {
+    SameProcess,
+    /// The old process may still respond, so only one that started `after` the fault counts.
+    NewProcess {
+        after: Instant,
+    },
+}
+
 impl Drill<'_> {
     /// Injects a fault into the leader in `status`, and measures the failover.
     pub fn failover(
@@ -77,11 +87,16 @@ impl Drill<'_> {
                 client.restore(&victim.name, &victim.server).map_err(DrillError::Fault)?;
             }
             let Some(ClusterStatus { term, .. }) = successor else { return Ok(Recovery::NoLeader) };
-            let exits = matches!(kind, FaultKind::Crash | FaultKind::Term);
+            let comeback = match kind {
+                FaultKind::Crash | FaultKind::Term => Comeback::NewProcess { after: requested },
+                FaultKind::Freeze | FaultKind::Isolate | FaultKind::Transfer => {
+                    Comeback::SameProcess
+                }
+            };
             // The probe goes on, because the old leader's return may pause the writes too.
             Ok(if !has_resumed {
                 Recovery::NoWrite
-            } else if !self.await_return(&victim.server, term, exits.then_some(requested)) {
+            } else if !self.await_return(&victim.server, term, comeback) {
                 Recovery::NoReturn
             } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
                 Recovery::Complete
@@ -96,7 +111,7 @@ impl Drill<'_> {
         let delay_ms =
             timeline.as_ref().map_or(0.0, |it| it.origin_ms - self.collector.ms(requested));
         let report = IterationReport {
-            fault: kind.as_str(),
+            fault: kind,
             t_s: self.history.since_start(requested).as_secs_f64() + delay_ms / 1e3,
             old_leader: victim.name.to_string(),
             new_leader: successor.as_ref().and_then(|it| Some(it.leader_id.as_ref()?.to_string())),
@@ -182,13 +197,15 @@ impl Drill<'_> {
     }
 
     /// Waits until `victim` has caught up with a leader of `term` or later. Returns false on
-    /// timeout. If `exited` is set, only a process that started after that time counts.
-    fn await_return(&self, victim: &Server, term: u64, exited: Option<Instant>) -> bool {
+    /// timeout.
+    fn await_return(&self, victim: &Server, term: u64, comeback: Comeback) -> bool {
         let mut commit_index = None;
         let has_returned = || {
             let status = self.client.status(victim, STATUS_TIMEOUT).ok()?;
             let uptime_s = status.own()?.uptime_s;
-            if exited.is_some_and(|exited| uptime_s > exited.elapsed().as_secs_f64()) {
+            if let Comeback::NewProcess { after } = comeback
+                && uptime_s > after.elapsed().as_secs_f64()
+            {
                 return None;
             }
             commit_index = commit_index.or_else(|| self.leader_commit(term));

@@ -6,11 +6,12 @@ use derive_more::Display;
 use serde::Serialize;
 
 /// A value of `--faults`. Each one hits the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Display, Serialize)]
 #[display("{}", self.as_str())]
 #[serde(rename_all = "lowercase")]
 pub enum FaultKind {
     /// The process exits without a warning.
+    #[default]
     Crash,
     /// The process shuts down gracefully, and first transfers leadership.
     Term,

@@ -48,6 +48,32 @@ pub enum Recovery {
     Complete,
 }
 
+/// How the iterations of a drill have ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum DrillEnd {
+    /// Every planned fault was injected, and the cluster has recovered from each.
+    Completed,
+    /// The user has pressed Ctrl-C.
+    Interrupted,
+    /// The cluster did not get ready for a fault, or did not recover from it.
+    Stuck {
+        /// The number of that fault, from 1.
+        iteration: u32,
+        obstacle: Obstacle,
+    },
+}
+
+/// Why a drill cannot go on.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+pub(super) enum Obstacle {
+    #[display("the cluster did not stabilise")]
+    Unstable,
+    #[display("{voter} did not take over as the leader: {cause}")]
+    NoTransfer { voter: NodeName, cause: String },
+    #[display("{_0}")]
+    Unrecovered(Recovery),
+}
+
 pub(super) struct Drill<'a> {
     /// Only a second Ctrl-C stops its requests.
     pub client: Client,
@@ -107,25 +133,25 @@ impl<'a> Drill<'a> {
         statuses?.into_iter().next()?
     }
 
-    /// Injects the planned faults. Stops early and returns the reason if recovery times out.
+    /// Injects the planned faults, and adds the report of each to `iterations`.
     pub fn iterate(
         &mut self,
         iterations: &mut Vec<IterationReport>,
         hooks: &ProgressHooks<'_>,
-    ) -> Result<Option<String>> {
+    ) -> Result<DrillEnd> {
         for (index, &kind) in (1..=self.plan.iterations).zip(self.plan.faults.iter().cycle()) {
             let total = self.plan.iterations;
             (hooks.progress)(&format!("{index} of {total}: injecting a fault"));
-            if let Err(reason) = self.lead_with_untested_voter(iterations) {
-                return Ok(self.abort_reason(index, &reason));
+            if let Err(obstacle) = self.lead_with_untested_voter(iterations) {
+                return Ok(self.end_early(index, obstacle));
             }
             let jitter = Duration::from_millis(rand::random_range(0..JITTER_MS));
             if self.interrupt.graceful.wait(WARM_UP + jitter) {
-                return Ok(None);
+                return Ok(DrillEnd::Interrupted);
             }
             let settled = self.await_leader(self.plan.settle_timeout, &self.interrupt.graceful);
             let Some(status) = settled else {
-                return Ok(self.abort_reason(index, "the cluster did not stabilise"));
+                return Ok(self.end_early(index, Obstacle::Unstable));
             };
             let IterationOutcome { report, recovery } = self.failover(kind, &status)?;
             // A second new leader has replaced a healthy one.
@@ -133,21 +159,15 @@ impl<'a> Drill<'a> {
             (hooks.iteration)(index, &report);
             iterations.push(report);
             if recovery != Recovery::Complete {
-                return Ok(self.abort_reason(index, &recovery.to_string()));
+                return Ok(self.end_early(index, Obstacle::Unrecovered(recovery)));
             }
         }
-        Ok(None)
+        Ok(DrillEnd::Completed)
     }
 
     /// Transfers leadership if the leader was also the leader during a fault in `done`, and another
     /// voter never was. Otherwise the two voters with the highest priority would take turns.
-    ///
-    /// # Errors
-    /// Why that voter has not taken over in time.
-    fn lead_with_untested_voter(
-        &mut self,
-        done: &[IterationReport],
-    ) -> std::result::Result<(), String> {
+    fn lead_with_untested_voter(&mut self, done: &[IterationReport]) -> Result<(), Obstacle> {
         let stop = &self.interrupt.graceful;
         let timeout = self.plan.settle_timeout;
         let is_tested = |name: &NodeName| done.iter().any(|it| it.old_leader == name.as_str());
@@ -161,7 +181,7 @@ impl<'a> Drill<'a> {
 
         let request = TransferRequest { to: Some(voter.id.clone()) };
         let mut transfers = 0;
-        let mut cause = "the cluster did not stabilise".to_owned();
+        let mut cause = Obstacle::Unstable.to_string();
         let taken_over = poll_until(clock::now() + timeout, stop, || {
             if self.await_leader(timeout, stop)?.leader_id == request.to {
                 return Some(());
@@ -174,11 +194,16 @@ impl<'a> Drill<'a> {
         });
         self.poll_statuses();
         self.expected_elections += self.leaders.leaders_after(term).min(transfers);
-        taken_over.ok_or_else(|| format!("{} did not take over as the leader: {cause}", voter.id))
+        taken_over.ok_or_else(|| Obstacle::NoTransfer { voter: voter.id.clone(), cause })
     }
 
-    /// Formats the reason for aborting the drill. Returns `None` after Ctrl-C.
-    fn abort_reason(&self, index: u32, reason: &str) -> Option<String> {
-        (!self.interrupt.graceful.is_triggered()).then(|| format!("iteration {index}: {reason}"))
+    /// Returns the end of a drill that has met `obstacle`. Ctrl-C ends each wait, so after it an
+    /// obstacle says nothing about the cluster.
+    fn end_early(&self, iteration: u32, obstacle: Obstacle) -> DrillEnd {
+        if self.interrupt.graceful.is_triggered() {
+            DrillEnd::Interrupted
+        } else {
+            DrillEnd::Stuck { iteration, obstacle }
+        }
     }
 }

@@ -24,8 +24,8 @@ pub use plan::DrillPlan;
 pub use report::DrillReport;
 
 use self::history::{History, Operation};
-use self::iteration::Drill;
-use self::report::DrillSummary;
+use self::iteration::{Drill, DrillEnd};
+use self::report::{DrillConfig, DrillSummary};
 use self::timeline::{IterationReport, Quantiles};
 use self::workload::Workload;
 
@@ -81,17 +81,54 @@ pub fn run(
     interrupt: &Interrupt,
     hooks: &ProgressHooks<'_>,
 ) -> Result<DrillRun> {
-    let load_client =
-        load::client(servers.clone(), RetryPolicy::default(), interrupt.forced.clone())
-            .with_test_run(&plan.test_run);
     let started_unix_ms = clock::unix_ms();
     let history = History::default();
     let mut drill = Drill::new(servers, plan, interrupt, &history);
+
     (hooks.progress)("waiting for the cluster to stabilise");
-    let timeout = plan.settle_timeout;
-    let Some(ClusterStatus { term: first_term, .. }) =
-        drill.await_leader(timeout, &interrupt.graceful)
-    else {
+    let Baseline { first_term, nodes, round_trip_ms } = await_baseline(&drill)?;
+
+    let mut iterations = Vec::new();
+    let end =
+        under_load(servers, plan, interrupt, &history, || drill.iterate(&mut iterations, hooks))?;
+
+    (hooks.progress)("reading the ledger back from every node");
+    let ledgers = match read_ledgers(&drill) {
+        // The second Ctrl-C ends the drill without a report.
+        Err(error) if interrupt.forced.is_triggered() => return Err(error),
+        ledgers => ledgers,
+    };
+
+    (hooks.progress)("checking the history");
+    let operations = history.operations();
+    let records = match &ledgers {
+        Ok(ledgers) => ledger_check::check(&history::acked(&operations), ledgers),
+        Err(_) => LedgerCheck::default(),
+    };
+    let summary = DrillSummary {
+        round_trip_ms,
+        unfinished: describe_unfinished(&end, ledgers.as_ref().err()),
+        ..summarise(&drill, first_term, &operations, records)
+    };
+    let timeline = history::time_buckets(&operations, plan.clients > 0);
+    let config = DrillConfig::new(plan, servers, nodes);
+    let report = DrillReport::new(config, iterations, summary, started_unix_ms, timeline);
+    Ok(DrillRun { report, operations, ledgers: ledgers.unwrap_or_default() })
+}
+
+/// The cluster before the load and the first fault.
+struct Baseline {
+    first_term: u64,
+    /// The names of the nodes, in the order of the servers.
+    nodes: Vec<String>,
+    /// The median round-trip time between two nodes.
+    round_trip_ms: Option<f64>,
+}
+
+/// Waits until all nodes follow one leader.
+fn await_baseline(drill: &Drill<'_>) -> Result<Baseline> {
+    let timeout = drill.plan.settle_timeout;
+    let Some(stable) = drill.await_leader(timeout, &drill.interrupt.graceful) else {
         return Err(DrillError::NotReady(format!(
             "not all nodes follow one leader within {timeout:?}"
         )));
@@ -100,69 +137,85 @@ pub fn run(
     let nodes = statuses.iter().filter_map(|it| Some(it.node.as_ref()?.to_string())).collect();
     let members = statuses.into_iter().flat_map(|status| status.nodes);
     let round_trip_ms = Quantiles::from_samples(members.map(|node| Some(node.link?.srtt_ms))).p50;
-    let load_stop = StopSignal::new();
-    let on_interrupt = load_stop.clone();
-    interrupt.graceful.on_trigger(move || on_interrupt.trigger());
+    Ok(Baseline { first_term: stable.term, nodes, round_trip_ms })
+}
 
-    let mut iterations: Vec<IterationReport> = Vec::new();
-    let workload = Workload { client: &load_client, plan, history: &history, stop: &load_stop };
-    let mut unfinished = std::thread::scope(|scope| {
+/// Runs the plan's load for as long as `inject_faults` runs, or until Ctrl-C.
+fn under_load(
+    servers: &Servers,
+    plan: &DrillPlan,
+    interrupt: &Interrupt,
+    history: &History,
+    inject_faults: impl FnOnce() -> Result<DrillEnd>,
+) -> Result<DrillEnd> {
+    let client = load::client(servers.clone(), RetryPolicy::default(), interrupt.forced.clone())
+        .with_test_run(&plan.test_run);
+    let stop = StopSignal::new();
+    let on_interrupt = stop.clone();
+    interrupt.graceful.on_trigger(move || on_interrupt.trigger());
+    let workload = Workload { client: &client, plan, history, stop: &stop };
+    std::thread::scope(|scope| {
         // Stop the load on every exit path, or the scope would never join.
-        let guard = load_stop.drop_guard();
+        let guard = stop.drop_guard();
         let load = scope.spawn(|| workload.run());
-        let unfinished = drill.iterate(&mut iterations, hooks);
+        let end = inject_faults();
         drop(guard);
         load.join().expect("the load does not panic")?;
-        unfinished
-    })?;
+        end
+    })
+}
 
-    (hooks.progress)("reading the ledger back from every node");
+/// Reads the drill's records from every node.
+fn read_ledgers(drill: &Drill<'_>) -> Result<Vec<LedgerDump>> {
     // The check needs all nodes, so only a second Ctrl-C aborts this wait.
-    let read = match drill.await_leader(plan.rejoin_timeout, &interrupt.forced) {
-        Some(_) => ledgers::read_all(&drill.client, &plan.test_run).map_err(DrillError::Ledger),
-        None => Err(DrillError::Ledger("not all nodes rejoined".to_owned())),
-    };
-    let operations = history.operations();
-    (hooks.progress)("checking the history");
-    let (verdict, ledgers) = match read {
-        Ok(ledgers) => (ledger_check::check(&history::acked(&operations), &ledgers), ledgers),
-        // The second Ctrl-C ends the drill without a report.
-        Err(error) if interrupt.forced.is_triggered() => return Err(error),
-        Err(error) => {
-            let before = unfinished.map_or(String::new(), |reason| reason + "; ");
-            unfinished = Some(format!("{before}no record was checked: {error}"));
-            (LedgerCheck::default(), Vec::new())
-        }
-    };
-    let linear = linearizability::check(&operations);
-    let leaders = &drill.leaders;
-    let conflicts = leaders.conflicts();
-    let latency = |op: &Operation| op.is_served_load().then(|| millis(op.completed - op.invoked));
-    let summary = DrillSummary {
-        counts: history.counts(),
-        commonest_failure: history::commonest_failure(&operations),
-        acked: verdict.acked,
-        lost: verdict.lost,
-        duplicated: verdict.duplicated,
+    if drill.await_leader(drill.plan.rejoin_timeout, &drill.interrupt.forced).is_none() {
+        return Err(DrillError::Ledger("not all nodes rejoined".to_owned()));
+    }
+    ledgers::read_all(&drill.client, &drill.plan.test_run).map_err(DrillError::Ledger)
+}
+
+/// Returns the text of [`DrillSummary::unfinished`].
+fn describe_unfinished(end: &DrillEnd, ledger_error: Option<&DrillError>) -> Option<String> {
+    let mut reasons = Vec::new();
+    if let DrillEnd::Stuck { iteration, obstacle } = end {
+        reasons.push(format!("iteration {iteration}: {obstacle}"));
+    }
+    if let Some(error) = ledger_error {
+        reasons.push(format!("no record was checked: {error}"));
+    }
+    if reasons.is_empty() { None } else { Some(reasons.join("; ")) }
+}
+
+/// Checks the history and the leaders, and combines that with the check of the `records`.
+fn summarise(
+    drill: &Drill<'_>,
+    first_term: u64,
+    operations: &[Operation],
+    records: LedgerCheck,
+) -> DrillSummary {
+    let linear = linearizability::check(operations);
+    let conflicts = drill.leaders.conflicts();
+    let served = operations.iter().filter(|op| op.is_served_load());
+    let latencies = served.map(|op| Some(millis(op.completed - op.invoked)));
+    DrillSummary {
+        counts: drill.history.counts(),
+        commonest_failure: history::commonest_failure(operations),
+        acked: records.acked,
+        lost: records.lost,
+        duplicated: records.duplicated,
         linearizable: linear.is_valid(),
         linearizable_checked: linear.checked,
         linearizable_reads: linear.reads,
         linearizable_missed: linear.violations,
-        terms_led: leaders.terms(),
+        terms_led: drill.leaders.terms(),
         terms_conflicting: conflicts.len() as u64,
         spurious_elections: drill.spurious_elections(first_term),
-        repeated_votes: leaders.repeated_votes_after(first_term),
-        p99_ms: Quantiles::from_samples(operations.iter().map(latency)).p99,
-        interrupted: interrupt.graceful.is_triggered(),
-        round_trip_ms,
-        unfinished,
-        examples: [conflicts, linear.examples, verdict.examples].concat(),
+        repeated_votes: drill.leaders.repeated_votes_after(first_term),
+        p99_ms: Quantiles::from_samples(latencies).p99,
+        interrupted: drill.interrupt.graceful.is_triggered(),
+        examples: [conflicts, linear.examples, records.examples].concat(),
         ..DrillSummary::default()
-    };
-    let timeline = history::time_buckets(&operations, plan.clients > 0);
-    let report =
-        DrillReport::new(plan, servers, nodes, iterations, summary, started_unix_ms, timeline);
-    Ok(DrillRun { report, operations, ledgers })
+    }
 }
 
 /// Injects the plan's first fault into the leader, without load, and measures the failover.

@@ -26,7 +26,7 @@ pub struct DrillSummary {
     /// The percentiles of each time, over all iterations.
     #[serde(flatten)]
     pub times: TimingStats,
-    /// Statistics per fault, keyed by [`IterationReport::fault`].
+    /// Statistics per fault, keyed by its name in `--faults`.
     pub by_fault: BTreeMap<&'static str, FaultSummary>,
     /// The load's writes, by outcome.
     #[serde(flatten)]
@@ -81,6 +81,17 @@ pub struct DrillConfig {
     pub plan: DrillPlan,
     /// Version of the binary that ran the drill.
     pub version: &'static str,
+}
+
+impl DrillConfig {
+    pub(super) fn new(plan: &DrillPlan, servers: &Servers, nodes: Vec<String>) -> Self {
+        Self {
+            nodes,
+            servers: servers.iter().map(|server| server.url().to_owned()).collect(),
+            plan: plan.clone(),
+            version: env!("CARGO_PKG_VERSION"),
+        }
+    }
 }
 
 /// The report that `failover-drill --json` writes.
@@ -140,9 +151,7 @@ impl Verdict {
 impl DrillReport {
     /// Creates the report. Calculates the fields of `summary` that depend on the iterations.
     pub(super) fn new(
-        plan: &DrillPlan,
-        servers: &Servers,
-        nodes: Vec<String>,
+        config: DrillConfig,
         iterations: Vec<IterationReport>,
         mut summary: DrillSummary,
         started_unix_ms: u64,
@@ -151,12 +160,6 @@ impl DrillReport {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
         summary.unmeasured = iterations.iter().filter(|it| it.measurement.0.is_none()).count();
-        let config = DrillConfig {
-            nodes,
-            servers: servers.iter().map(|server| server.url().to_owned()).collect(),
-            plan: plan.clone(),
-            version: env!("CARGO_PKG_VERSION"),
-        };
         let verdict = Verdict::of(&summary);
         Self { schema: 1, verdict, started_unix_ms, iterations, timeline, summary, config }
     }
@@ -165,7 +168,7 @@ impl DrillReport {
 fn by_fault(iterations: &[IterationReport]) -> BTreeMap<&'static str, FaultSummary> {
     let mut by_fault = BTreeMap::new();
     for IterationReport { fault, .. } in iterations {
-        by_fault.entry(*fault).or_insert_with(|| {
+        by_fault.entry(fault.as_str()).or_insert_with(|| {
             let same = iterations.iter().filter(|iteration| iteration.fault == *fault);
             FaultSummary { iterations: same.clone().count(), times: times(same) }
         });
@@ -178,6 +181,7 @@ mod tests {
     use stegcluster_api::failover::{PauseSource, Timeline, Times};
 
     use super::*;
+    use crate::drill::FaultKind::{Crash, Freeze};
     use crate::measurement::Measurement;
 
     #[test]
@@ -194,7 +198,7 @@ mod tests {
 
     #[test]
     fn summarises_per_fault_and_overall() {
-        let iterations = [("crash", 4.0), ("freeze", 200.0), ("crash", 6.0)].map(|(fault, ms)| {
+        let iterations = [(Crash, 4.0), (Freeze, 200.0), (Crash, 6.0)].map(|(fault, ms)| {
             let times = Times { pause_ms: Some(ms), ..Times::default() };
             let timeline = Timeline {
                 origin_ms: 0.0,

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::faults::FaultKind;
 use crate::measurement::{Measurement, TIMES};
 
 /// One fault and its effects.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct IterationReport {
-    /// The fault's name in `--faults`.
-    pub fault: &'static str,
+    /// What has hit the leader.
+    pub fault: FaultKind,
     /// When the fault began, in seconds since the start of the drill.
     pub t_s: f64,
     /// The name of the node that the fault hit.

@@ -32,7 +32,8 @@ pub const TRACE_ORIGINALS_MAX: usize = 16;
 /// takes no more.
 pub const TRACE_ORIGINALS_UNRANKED_MAX: usize = 3;
 
-/// Default time that a request may wait for memory and a codec thread (HTTP 503).
+/// Default time that a request may wait for memory or a codec thread while its queue does not move
+/// (HTTP 503).
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upper bound of the `queue_timeout_s` setting.
 pub const QUEUE_TIMEOUT_S_MAX: u64 = 3600;

@@ -154,7 +154,8 @@ pub struct Settings {
     /// quarter of memory_mib]
     #[arg(value_parser = integer(0..=limits::COVER_CACHE_MIB_MAX))]
     pub cover_cache_mib: u64,
-    /// How long a request may wait for memory and a codec thread, in seconds
+    /// How long a request may wait for memory or a codec thread while no other request makes
+    /// progress, in seconds
     #[arg(default_value_t = limits::QUEUE_TIMEOUT.as_secs())]
     #[arg(value_parser = integer(1..=limits::QUEUE_TIMEOUT_S_MAX))]
     pub queue_timeout_s: u64,

@@ -15,8 +15,8 @@
 //! Three rules protect visitors from a slow one among them:
 //! 1. One address gets half of each budget. So its uploads leave a quarter to the other visitors.
 //! 2. A response no longer counts towards the share of all visitors, but only towards its address.
-//! 3. A job that does not fit beside the unread responses leaves the queue until it does. Otherwise
-//!    all jobs behind it would wait for a slow reader.
+//! 3. A request that does not fit beside a slow transfer soon lets the others pass. An upload goes
+//!    to the end of the queue, and a job leaves the queue until it fits beside the unread responses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -50,9 +50,11 @@ const PERMIT_BYTES: u64 = 1024;
 const GRACE_DIVISOR: u32 = 6;
 /// How often the waiting own user looks for visitors whose grace has ended.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
-/// A request keeps waiting for memory if at least this much of other uploads has arrived during
-/// the queue's timeout. The network is then slow, but the queue moves.
-const PROGRESS_BYTES_MIN: u64 = 1 << 20;
+/// How long a visitor's request that does not fit may block those behind it. Within this time, fast
+/// requests release their memory, so that a steady stream of them cannot starve a large one.
+const BLOCKING_TIME_MAX: Duration = Duration::from_secs(2);
+/// The queue for bodies has moved whenever this much more of all uploads has arrived.
+const UPLOAD_STEP_BYTES: u64 = 1 << 20;
 
 /// Why a request got no memory, or its job no result. The request has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -107,7 +109,7 @@ pub struct SchedulerLimits {
     pub memory_bytes: u64,
     /// How many jobs of the own user run at once, and how many of visitors.
     pub threads: usize,
-    /// How long a request may wait for its body's memory, and for the start of each job.
+    /// How long a request may wait in a queue that does not move.
     pub queue_timeout: Duration,
 }
 
@@ -186,6 +188,15 @@ impl Scheduler {
         let fits = |response_bytes: u64| {
             matches!(requester, Requester::Own) || bytes + response_bytes <= self.jobs.bytes()
         };
+        let blocked_by_slow_reader = || async move {
+            loop {
+                self.jobs.wait_for_response_bytes(|bytes| !fits(bytes)).await;
+                let read = self.jobs.wait_for_response_bytes(fits);
+                if timeout(BLOCKING_TIME_MAX, read).await.is_err() {
+                    return;
+                }
+            }
+        };
         let waiting = async {
             let _queued = QueuedJob::new(self);
             loop {
@@ -193,12 +204,12 @@ impl Scheduler {
                 tokio::select! {
                     biased;
                     admitted = wait_in_queue() => return admitted,
-                    () = self.jobs.wait_for_response_bytes(|bytes| !fits(bytes)) => {}
+                    () = blocked_by_slow_reader() => {}
                 }
             }
         };
-        let busy = SchedulerError::Busy { timeout: self.queue_timeout };
-        let (thread, memory) = timeout(self.queue_timeout, waiting).await.map_err(|_| busy)?;
+        let finished_jobs = || self.metrics.codec_seconds.get_sample_count();
+        let (thread, memory) = while_moving(self.queue_timeout, finished_jobs, waiting).await?;
 
         let running = CancelOnDrop(CancelFlag::default());
         let flag = running.0.clone();
@@ -333,21 +344,12 @@ impl Budget {
             Requester::Own => check_size(bytes, self.bytes())?,
             Requester::Visitor { .. } => check_size(bytes, self.address_share_bytes)?,
         }
-        let mut waiting = std::pin::pin!(async {
+        let waiting = async {
             let client_share = self.client_share(requester, bytes).await;
             self.wait_for(requester, client_share, bytes).await
-        });
-        let started = clock::now();
-        loop {
-            let arrived_before = self.arrived_bytes.load(Ordering::Relaxed);
-            if let Ok(reservation) = timeout(self.queue_timeout, &mut waiting).await {
-                return Ok(reservation);
-            }
-            let progress_bytes = self.arrived_bytes.load(Ordering::Relaxed) - arrived_before;
-            if progress_bytes < PROGRESS_BYTES_MIN || started.elapsed() >= TRANSFER_TIMEOUT {
-                return Err(SchedulerError::Busy { timeout: started.elapsed() });
-            }
-        }
+        };
+        let upload_steps = || self.arrived_bytes.load(Ordering::Relaxed) / UPLOAD_STEP_BYTES;
+        while_moving(self.queue_timeout, upload_steps, waiting).await
     }
 
     /// Waits until the memory of the unread responses meets `condition`.
@@ -364,6 +366,16 @@ impl Budget {
             Requester::Visitor { address, .. } => self.address_share(*address),
         };
         acquire(&share, permits(bytes)).await
+    }
+
+    /// Waits for `bytes` of the share of all visitors, and lets others pass from time to time.
+    async fn visitor_share(&self, bytes: u64) -> OwnedSemaphorePermit {
+        loop {
+            let in_queue = acquire(&self.visitor_share, permits(bytes));
+            if let Ok(share) = timeout(BLOCKING_TIME_MAX, in_queue).await {
+                return share;
+            }
+        }
     }
 
     fn address_share(&self, address: IpAddr) -> Arc<Semaphore> {
@@ -397,7 +409,7 @@ impl Budget {
             }
             Requester::Visitor { connection, .. } => {
                 let share_bytes = bytes.min(self.visitor_share_bytes);
-                let visitor_share = Some(acquire(&self.visitor_share, permits(share_bytes)).await);
+                let visitor_share = Some(self.visitor_share(share_bytes).await);
                 let memory = acquire(&self.all, permits(bytes)).await;
                 let eviction = self.evict_when_wanted(connection.clone());
                 Reservation {
@@ -471,6 +483,26 @@ impl ResponseCount {
 impl Drop for ResponseCount {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// Waits for a place in a queue. `steps` counts how far that queue has moved. The wait ends if the
+/// queue stands still for `queue_timeout`, and after [`TRANSFER_TIMEOUT`] even if it moves.
+async fn while_moving<T>(
+    queue_timeout: Duration,
+    steps: impl Fn() -> u64,
+    waiting: impl Future<Output = T>,
+) -> Result<T, SchedulerError> {
+    let mut waiting = std::pin::pin!(waiting);
+    let started = clock::now();
+    loop {
+        let steps_before = steps();
+        if let Ok(admitted) = timeout(queue_timeout, &mut waiting).await {
+            return Ok(admitted);
+        }
+        if steps() == steps_before || started.elapsed() >= TRANSFER_TIMEOUT {
+            return Err(SchedulerError::Busy { timeout: started.elapsed() });
+        }
     }
 }
 
@@ -580,12 +612,56 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn upload_that_does_not_fit_beside_a_slow_one_lets_others_pass() {
+        let bodies = &scheduler().bodies;
+        let [slow, second, third] = [1, 2, 3].map(visitor_at);
+        let held = bodies.reserve(&slow, 32 * MIB).await.unwrap();
+        let mut large = pin!(bodies.reserve(&second, 32 * MIB));
+        assert!(poll!(&mut large).is_pending(), "it is now the first in the queue");
+        let started = clock::now();
+        tokio::select! {
+            result = &mut large => panic!("the large upload has ended: {result:?}"),
+            result = bodies.reserve(&third, MIB) => drop(result.unwrap()),
+        }
+        assert!(started.elapsed() <= 2 * BLOCKING_TIME_MAX);
+        drop(held);
+        large.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn job_waits_for_as_long_as_other_jobs_finish() {
+        let scheduler = scheduler();
+        let _held = scheduler.jobs.reserve(&Requester::Own, 192 * MIB).await.unwrap();
+        let mut waiting = pin!(scheduler.run(&Requester::Own, MIB, drop));
+        assert!(poll!(&mut waiting).is_pending());
+        scheduler.metrics.codec_seconds.observe(1.0);
+        assert_eq!(waiting.await, Err(SchedulerError::Busy { timeout: 2 * QUEUE_TIMEOUT }));
+    }
+
+    #[tokio::test]
+    async fn large_job_keeps_its_place_beside_a_response_that_is_read_quickly() {
+        let scheduler = scheduler();
+        let [reader, other] = [1, 2].map(visitor_at);
+        let memory = scheduler.run(&reader, 160 * MIB, |memory| memory).await.unwrap();
+        let mut large = pin!(scheduler.run(&other, 160 * MIB, |memory| memory));
+        let mut later = pin!(scheduler.run(&other, MIB, drop));
+        assert!(poll!(&mut large).is_pending() && poll!(&mut later).is_pending());
+        let response = memory.into_response(40 * MIB);
+        assert!(poll!(&mut large).is_pending() && poll!(&mut later).is_pending());
+        drop(response);
+        tokio::select! {
+            result = &mut large => drop(result.unwrap()),
+            result = &mut later => panic!("the later job has passed: {result:?}"),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn dripping_upload_does_not_extend_the_wait_for_memory() {
         let bodies = &scheduler().bodies;
         let _held = bodies.reserve(&Requester::Own, 64 * MIB).await.unwrap();
         let mut waiting = pin!(bodies.reserve(&Requester::Own, MIB));
         assert!(poll!(&mut waiting).is_pending());
-        bodies.record_arrival(PROGRESS_BYTES_MIN - 1);
+        bodies.record_arrival(UPLOAD_STEP_BYTES - 1);
         assert_eq!(waiting.await.unwrap_err(), SchedulerError::Busy { timeout: QUEUE_TIMEOUT });
     }
 

@@ -62,15 +62,16 @@ fn pipelined_requests_of_one_address_do_not_stop_the_own_user() {
     let alone = mark("Tom");
 
     let requests = "HEAD /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(PIPELINED);
-    let mut flood: Vec<_> =
-        (0..CONNECTIONS).map(|_| connect_from(ATTACKER, node.http_port)).collect();
-    let mut refill = || {
-        for stream in &mut flood {
+    let flood: Vec<_> = (0..CONNECTIONS).map(|_| connect_from(ATTACKER, node.http_port)).collect();
+    let refill = || {
+        let mut received_bytes = 0;
+        for mut stream in &flood {
             stream.set_nonblocking(true).unwrap();
             // A full or empty buffer is no error.
-            let _ = stream.read(&mut vec![0; 1 << 16]);
+            received_bytes += stream.read(&mut vec![0; 1 << 16]).unwrap_or(0);
             let _ = stream.write(requests.as_bytes());
         }
+        received_bytes
     };
     refill();
     let is_done = AtomicBool::new(false);
@@ -86,6 +87,7 @@ fn pipelined_requests_of_one_address_do_not_stop_the_own_user() {
         marking.unwrap()
     });
     assert!(beside < Duration::from_secs(3) + 10 * alone, "{beside:?} instead of {alone:?}");
+    cluster.wait("the node still serves the flood", |_| (refill() > 0).then_some(()));
     assert_eq!(cluster.term(leader), term);
     assert!(node.peak_mib() <= MEMORY_MIB, "{} MiB", node.peak_mib());
 }
@@ -120,15 +122,17 @@ fn slow_reader_gets_its_response_and_delays_nobody_but_a_stalled_one_is_disconne
     let node = &cluster.nodes[0];
     // The responses are larger than the buffers of the kernel.
     let secret: Vec<u8> = std::iter::repeat_with(rand::random).take(2 << 20).collect();
-    let [mut slow, mut stalled] = [(); 2].map(|()| {
+    let begin_response = || {
         let mut stream = begin_embed(node, ATTACKER, &[("file", "a", &secret)]);
         stream.read_exact(&mut [0]).unwrap();
         stream
-    });
+    };
     let is_complete = |stream: &mut TcpStream| read_to_end(stream).ends_with("\"}");
-
-    // This job needs the whole share of the visitors.
+    // The job for this cover needs the whole share of the visitors.
     let cover = blank_png(3000, 2400);
+
+    let mut stalled = begin_response();
+    let mut slow = begin_response();
     let mut large = begin_embed(node, VISITOR, &[("file", "a", b"noon"), ("cover", "b", &cover)]);
     let large = std::thread::spawn(move || status(&read_to_end(&mut large)));
     let started = clock::now();

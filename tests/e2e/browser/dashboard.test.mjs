@@ -157,6 +157,14 @@ describe("three nodes", () => {
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
       assert.deepEqual(await page.evaluate(() => globalThis.uploaded), ["photo.jpg", "photo.jpg"]);
+
+      await page.check("#embed-messenger");
+      await page.setInputFiles("#embed-cover input", { name: "broken.jpg", mimeType: "image/jpeg", buffer: Buffer.alloc(2000) });
+      for (const typed of ["a", "ab", "abc"]) {
+        await textIs(page, "#capacity-text", /use this cover/);
+        await page.fill("#embed-text", typed);
+      }
+      assert.deepEqual(await page.evaluate(() => globalThis.uploaded.slice(2)), ["broken.jpg"]);
     });
   });
 

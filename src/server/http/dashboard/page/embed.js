@@ -60,8 +60,8 @@ function defaultCapacity() {
 }
 
 /**
- * Returns the capacity of the present cover with each method. Uploads a cover only once, unless that
- * fails. The sizes leave room for a passphrase, which the user may add later.
+ * Returns the capacity of the present cover with each method. Uploads a cover only once, unless the
+ * node is away or busy. The sizes leave room for a passphrase, which the user may add later.
  */
 function capacityOfCover() {
   if (!cover.file) return defaultCapacity();
@@ -69,12 +69,10 @@ function capacityOfCover() {
   const body = new FormData();
   body.set("cover", cover.file);
   body.set("encrypted", "true");
-  const robust = isRobust();
-  if (robust) body.set("robust", "true");
+  if (isRobust()) body.set("robust", "true");
   const capacity = requestJson("/api/v1/capacity", { method: "POST", body });
   capacity.catch((error) => {
-    // The cover may still suit the other methods.
-    if ((error.isTransient || robust) && coverCapacity === capacity) coverCapacity = null;
+    if (error.isTransient && coverCapacity === capacity) coverCapacity = null;
   });
   coverCapacity = capacity;
   return capacity;
@@ -105,6 +103,16 @@ function describeCapacity(capacity) {
   const fallsBack = !robust && method === "jpeg" && !chosenMethod() && !isEncrypted() && size <= asPng?.capacity_bytes;
   if (fallsBack) return note("warn", `${bytes(size)} exceed the ${holds} of a JPEG, so the result will probably be a PNG.`);
   return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
+}
+
+/** Asks for the capacity again, if the node has rejected the cover. */
+function forgetRejectedCover() {
+  const asked = coverCapacity;
+  asked?.catch(() => {
+    if (coverCapacity !== asked) return;
+    coverCapacity = null;
+    showCapacity();
+  });
 }
 
 function showCapacity() {
@@ -190,7 +198,7 @@ function resultName(coverName, format) {
  * the images, because browsers decode JPEG files slightly differently.
  */
 async function compare(original, stego, { changes: found, cover_info }, signal) {
-  if (!found) throw new Error("the image has another size than its cover, or is too large for this node");
+  if (!found) throw new Error("the node has not compared the images. They may differ in size, or be too large");
   const { width, height, channels } = cover_info;
   const canvas = h("canvas", { id: "shown-difference", role: "img", "aria-label": "Pixels that were changed, made bright" });
   await drawChanges(canvas, fromBase64(found.map_b64, "image/png"), stego);
@@ -221,6 +229,8 @@ export function startEmbed() {
   cover.input.addEventListener("input", () => {
     coverCapacity = null;
   });
+  // A cover that suits no messenger may still suit the other methods.
+  for (const answer of form.elements.robust) answer.addEventListener("input", forgetRejectedCover);
   form.addEventListener("input", () => {
     embedId = newId();
     showRobustness();

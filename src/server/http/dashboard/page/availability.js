@@ -3,7 +3,7 @@
 
 import { byId, setAttr, setText } from "./dom.js";
 import { currentView, refreshView } from "./router.js";
-import { isAtNodePort, nodes, on, state } from "./state.js";
+import { isAtNodePort, isFromSoloNode, nodes, on, state } from "./state.js";
 import { isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
 let wasGone = false;
@@ -24,7 +24,7 @@ function show() {
   if (!state.status) return;
   const own = ownStatus();
   // A lost quorum usually returns within milliseconds, and requests wait for it. Solo mode lasts.
-  const isRecording = own.cluster_uuid !== null && !own.nodes.some((node) => node.id === own.node && node.mode === "solo");
+  const isRecording = own.cluster_uuid !== null && !isFromSoloNode(own);
   const situation = {
     "is-single": state.status.nodes.length === 1,
     "is-large": state.status.nodes.length > 3,

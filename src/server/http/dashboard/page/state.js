@@ -109,6 +109,12 @@ export function nodes() {
   });
 }
 
+/** Returns what the node that sent `status` says about itself. */
+export const senderOf = (status) => status.nodes.find(({ id }) => id === status.node);
+
+/** Returns true if the node that sent `status` is in solo mode. */
+export const isFromSoloNode = (status) => senderOf(status)?.mode === "solo";
+
 /** Returns true if one of `nodes()` is in solo mode, because it reaches no majority. */
 export const isSolo = (node) => node.mode === "solo" && roleOf(node) !== null;
 

@@ -11,7 +11,7 @@
 // streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
-import { emit, homeStatus, isAtNodePort, isOwnMachine, isProxied, nodeUrl, nodes, state, applyChange, applyStatus } from "./state.js";
+import { emit, homeStatus, isAtNodePort, isFromSoloNode, isOwnMachine, isProxied, nodeUrl, nodes, senderOf, state, applyChange, applyStatus } from "./state.js";
 
 // A node sends something at least twice a second, but a frozen one keeps its connections open. So
 // the page counts the ticks without data. It counts no time, because a busy page reads its streams late.
@@ -268,13 +268,12 @@ function reportOn(member, status) {
 
 /** Returns the `Insight` of the node that sent `status`. */
 function insightOf(status) {
-  const sender = ({ node, nodes }) => nodes.find(({ id }) => id === node);
-  const cutLinks = (report) => sender(report)?.cut_links ?? {};
+  const cutLinks = (report) => senderOf(report)?.cut_links ?? {};
   const cut = Object.keys(cutLinks(status)).length;
   const isIsolated = cut > 0 && cut === status.nodes.length - 1;
-  if (isIsolated || sender(status)?.condition === "stuck runtime") return Insight.NONE;
+  if (isIsolated || senderOf(status)?.condition === "stuck runtime") return Insight.NONE;
   const hasCutLink = cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status));
-  const isMinority = sender(status)?.mode === "solo" || (hasCutLink && !status.quorum);
+  const isMinority = isFromSoloNode(status) || (hasCutLink && !status.quorum);
   return isMinority ? Insight.MINORITY : Insight.FULL;
 }
 

@@ -4,7 +4,7 @@
 import { byId, h, prose, setText } from "./dom.js";
 import { list, plural, sentence } from "./format.js";
 import { currentView } from "./router.js";
-import { healthOf, isSolo, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
+import { healthOf, isFromSoloNode, isSolo, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
 import { alternatives, isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
 /** The content of the verdict, as JSON. Drawing it again would take the focus from its links. */
@@ -45,7 +45,7 @@ function soloNodes(all) {
 
 /** Returns what the cluster can still do. */
 function consequence(status) {
-  if (status.nodes.some((node) => node.id === status.node && node.mode === "solo")) return "Embed and Extract work, but make no records.";
+  if (isFromSoloNode(status)) return "Embed and Extract work, but make no records.";
   if (!status.cluster_uuid) return "The cluster has not formed yet.";
   if (!status.quorum) return "Writes fail until a majority of the nodes reach each other again.";
   return status.can_lose > 0 ? `The cluster survives the loss of ${plural(status.can_lose, "node")}.` : "The next loss costs the quorum.";

@@ -4,7 +4,7 @@
 import { newId, request } from "./api.js";
 import { byId, h, prose } from "./dom.js";
 import { millis, sentence } from "./format.js";
-import { on, state } from "./state.js";
+import { on, senderOf, state } from "./state.js";
 import { reachable } from "./streams.js";
 
 const WRITES_SHOWN = 2;
@@ -15,7 +15,7 @@ const RECORD_LIFE_MS = 30_000;
 
 /**
  * The last writes, the newest first. Each is `{number, node, id, outcome, detail, reads,
- * laterRead, uncommittedAt}`. Its `outcome` is a key of `TONES`. `uncommittedAt` is when it was
+ * laterRead, uncommittedAt}`. Its `outcome` is a `Fate`. `uncommittedAt` is when it was
  * sent, or the later time when the cluster last had no quorum.
  */
 let writes = [];
@@ -25,33 +25,38 @@ const run = newId();
 /** The term and the commit index at the last look for unknown writes. */
 let lookedAt = "";
 
-const FOUND_LATER = "unknown at first, and then committed";
-const TONES = { waiting: "", committed: "good", unknown: "warn", [FOUND_LATER]: "good", refused: "bad" };
+const Fate = {
+  WAITING: { words: "waiting", tone: "" },
+  COMMITTED: { words: "committed", tone: "good" },
+  UNKNOWN: { words: "unknown", tone: "warn" },
+  FOUND_LATER: { words: "unknown at first, and then committed", tone: "good" },
+  REFUSED: { words: "refused", tone: "bad" },
+};
 
 function show() {
   const item = ({ number, node, outcome, detail, laterRead = "" }) =>
-    h("li", { class: `message ${TONES[outcome]}` }, h("strong", {}, `Write ${number} to ${node}: ${outcome}. `), ...prose(`${detail} ${laterRead}`));
+    h("li", { class: `message ${outcome.tone}` }, h("strong", {}, `Write ${number} to ${node}: ${outcome.words}. `), ...prose(`${detail} ${laterRead}`));
   byId("writes").replaceChildren(...writes.map(item));
 }
 
 /** Returns the `outcome` and the `detail` of a write that has failed with `error`. */
 function judge(node, error) {
-  if (error.code === "no_quorum") return { outcome: "unknown", detail: `${node} responded \`no_quorum\`. The write may still be committed later.` };
-  if (error.code === "unreachable") return { outcome: "unknown", detail: `${node} did not respond. The write may have been committed all the same.` };
-  return { outcome: error.status >= 500 ? "unknown" : "refused", detail: sentence(error.message) };
+  if (error.code === "no_quorum") return { outcome: Fate.UNKNOWN, detail: `${node} responded \`no_quorum\`. The write may still be committed later.` };
+  if (error.code === "unreachable") return { outcome: Fate.UNKNOWN, detail: `${node} did not respond. The write may have been committed all the same.` };
+  return { outcome: error.status >= 500 ? Fate.UNKNOWN : Fate.REFUSED, detail: sentence(error.message) };
 }
 
 /** Sends one test write to `node`, and shows its outcome. Does not retry, and does not throw. */
 export async function sendWrite(node) {
   count += 1;
-  const write = { number: count, node, id: newId(), outcome: "waiting", detail: "It needs a quorum.", reads: 0, uncommittedAt: performance.now() };
+  const write = { number: count, node, id: newId(), outcome: Fate.WAITING, detail: "It needs a quorum.", reads: 0, uncommittedAt: performance.now() };
   writes = [write, ...writes].slice(0, WRITES_SHOWN);
   show();
   const headers = { "Idempotency-Key": write.id, "X-Test-Run": run, "X-Durability": "quorum" };
   const sent = performance.now();
   try {
     await request("/api/commit", { method: "POST", node, headers, isLost: () => !reachable().includes(node) });
-    Object.assign(write, { outcome: "committed", detail: `A quorum had it on disk after ${millis(performance.now() - sent)}.` });
+    Object.assign(write, { outcome: Fate.COMMITTED, detail: `A quorum had it on disk after ${millis(performance.now() - sent)}.` });
   } catch (error) {
     Object.assign(write, judge(node, error));
     lookedAt = "";
@@ -63,12 +68,12 @@ export async function sendWrite(node) {
 async function lookFor(write) {
   try {
     await request(`/api/test-runs/${run}/records/${write.id}`, { node: state.primary });
-    Object.assign(write, { outcome: FOUND_LATER, laterRead: "A later read found it, so it was committed after all." });
+    Object.assign(write, { outcome: Fate.FOUND_LATER, laterRead: "A later read found it, so it was committed after all." });
   } catch (error) {
     if (error.code !== "not_found") {
       // The quorum has only just returned. Ask again after the next status.
       lookedAt = "";
-    } else if (write.outcome === "unknown") {
+    } else if (write.outcome === Fate.UNKNOWN) {
       write.reads += 1;
       if (performance.now() - write.uncommittedAt < RECORD_LIFE_MS) write.laterRead = "A later read did not find it.";
     }
@@ -78,12 +83,12 @@ async function lookFor(write) {
 
 /** Looks for the writes with an unknown outcome, whenever a quorum has committed something. */
 function onStatus() {
-  const { quorum, term, node, nodes } = state.status;
-  const position = `${term} ${nodes.find(({ id }) => id === node)?.commit}`;
+  const { quorum, term } = state.status;
+  const position = `${term} ${senderOf(state.status)?.commit}`;
   if (!quorum) for (const write of writes) write.uncommittedAt = performance.now();
   if (!quorum || position === lookedAt) return;
   lookedAt = position;
-  writes.filter(({ outcome, reads }) => outcome === "unknown" && reads < READS_MAX).forEach(lookFor);
+  writes.filter(({ outcome, reads }) => outcome === Fate.UNKNOWN && reads < READS_MAX).forEach(lookFor);
 }
 
 /** Returns the Write button of the node `name`. */

@@ -82,8 +82,8 @@ class Node:
         self.spawn(command)
 
     def environment(self):
-        """Returns this process's variables, with the node's own homes, and without STEGCLUSTER_ and ETCD_ variables."""
-        clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_"))}
+        """Returns this process's variables, with the node's own homes, and without those that configure a node."""
+        clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_", "RUST_LOG"))}
         homes = {f"XDG_{kind}_HOME": f"{self.data_dir}.{kind.lower()}" for kind in ("DATA", "STATE", "CACHE")}
         return {**clean, **homes, "NO_COLOR": "1"}
 

@@ -107,6 +107,11 @@ impl StreamReceiver {
     /// # Cancel safety
     /// Safe: a response that has arrived is kept for the next call.
     pub async fn recv<A: DeserializeOwned>(&mut self) -> Result<Option<A>, PeerError> {
+        let result = self.next_response().await;
+        self.log_failure(result)
+    }
+
+    async fn next_response<A: DeserializeOwned>(&mut self) -> Result<Option<A>, PeerError> {
         if self.delayed.is_none() {
             let frame = tokio::select! {
                 biased;
@@ -135,7 +140,16 @@ impl StreamReceiver {
         timeout: Duration,
     ) -> Result<Option<A>, PeerError> {
         let link = self.link.clone();
-        link.with_timeout(timeout, self.recv()).await
+        let result = link.with_timeout(timeout, self.next_response()).await;
+        self.log_failure(result)
+    }
+
+    /// Gives an error in `result` to the log line of the oldest request, and returns `result`.
+    fn log_failure<T>(&self, result: Result<T, PeerError>) -> Result<T, PeerError> {
+        if result.is_err() {
+            self.lines.take_oldest().end(&result);
+        }
+        result
     }
 
     /// Adds `messages` to the traffic counter of lost requests.

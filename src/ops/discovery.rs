@@ -25,6 +25,7 @@ use crate::diagnosis::{ClientPort, NoSource, Observations};
 use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::own_node::{OwnNode, not_found};
 use crate::quorum;
+use crate::stranger::without_text;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.
@@ -703,7 +704,7 @@ impl Cluster {
             let (_, response) = responses.iter().find(|(asked, _)| *asked == server)?;
             let port = match response {
                 Ok(status) if status.node.as_ref() == Some(name) && self.includes(status) => {
-                    ClientPort::Responds(Some(Box::new(status.clone())))
+                    ClientPort::Responds(Some(Box::new(without_text(status.clone()))))
                 }
                 Ok(status) if status.cluster_uuid.is_some() && !self.includes(status) => {
                     ClientPort::OtherCluster

@@ -9,6 +9,7 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_config::nodes::Endpoint;
 
 use crate::client::ClientError;
+use crate::stranger::without_text;
 
 /// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -98,28 +99,6 @@ pub fn assess_unverified(results: Vec<StatusResult>) -> HealthReport {
         }
     }
     HealthReport { verified: report.status.is_none(), ..report }
-}
-
-fn without_text(status: ClusterStatus) -> ClusterStatus {
-    let word = |text: String| if Endpoint::is_host(&text) { text } else { "?".to_owned() };
-    let strip = |node: NodeStatus| NodeStatus {
-        last_error: None,
-        denied: Vec::new(),
-        new_secret_fingerprint: None,
-        version: word(node.version),
-        ..node
-    };
-    ClusterStatus {
-        cluster_name: word(status.cluster_name),
-        leader_address: status.leader_address.filter(|it| it.parse::<Endpoint>().is_ok()),
-        healthy: false,
-        warnings: Vec::new(),
-        obstacle: None,
-        nodes: status.nodes.into_iter().map(strip).collect(),
-        invited: Vec::new(),
-        lost_data: Vec::new(),
-        ..status
-    }
 }
 
 /// Returns the most authoritative of `statuses`.

@@ -14,3 +14,4 @@ pub mod load;
 pub mod measurement;
 pub mod own_node;
 pub mod quorum;
+mod stranger;

@@ -14,7 +14,7 @@ use crate::own_node::OwnNode;
 #[derive(Debug, Clone, PartialEq)]
 pub enum ClientPort {
     /// A node responds: with the status of that member, or with an error, such as a missing token.
-    /// Any device may have sent that status, so none of its texts is shown.
+    /// Any device may have sent that status, so its texts are removed.
     Responds(Option<Box<ClusterStatus>>),
     /// A node of another cluster responds. Any device may claim that.
     OtherCluster,

@@ -107,23 +107,32 @@ pub fn run(
     let requester = Requester::prepare(client, plan.mode, &plan.data)
         .map_err(|error| LoadError::Preparation(Box::new(error)))?;
     let generator = &Generator { client, requester, plan, stop, sink, next: AtomicU64::new(0) };
-    // The clients wait until this is set. If a thread cannot be spawned, it is `None`, and they
-    // exit.
-    let start = &OnceLock::<Option<Instant>>::new();
+    let start = &OnceLock::new();
     std::thread::scope(|scope| {
         for index in 0..plan.clients {
-            let client = move || start.wait().map(|start| generator.run_client(start));
+            let client = move || match *start.wait() {
+                Start::At(start) => generator.run_client(start),
+                Start::Cancelled => {}
+            };
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             if let Err(cause) = thread.spawn_scoped(scope, client) {
-                start.get_or_init(|| None);
+                start.get_or_init(|| Start::Cancelled);
                 return Err(LoadError::Threads { started: index, wanted: plan.clients, cause });
             }
         }
         let now = clock::now();
         sink.begin(now);
-        start.get_or_init(|| Some(now));
+        start.get_or_init(|| Start::At(now));
         Ok(())
     })
+}
+
+/// The signal for which each client thread waits.
+#[derive(Clone, Copy)]
+enum Start {
+    At(Instant),
+    /// Not all threads could be spawned.
+    Cancelled,
 }
 
 /// The state that all client threads share.

@@ -11,7 +11,8 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
 # The flags of every development build. `--package` would select other features, and compile
 # dependencies once more. The only default feature is jemalloc, which would take time to compile.
-DEV := --locked --workspace --no-default-features
+# The tests need tokio's paused clock, and would compile tokio again if the demo lacked it.
+DEV := --locked --workspace --no-default-features --features tokio/test-util
 # Huge pages spare rustc (jemalloc), the C++ compiler and the unit tests (glibc) most page faults.
 HUGE_PAGES := $(if $(wildcard /sys/kernel/mm/transparent_hugepage),MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
 # tests/run.sh needs this environment.

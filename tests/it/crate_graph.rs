@@ -24,17 +24,29 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),
 ];
 
-/// Returns the names of all packages that are linked into `package`, including itself.
-fn dependencies(package: &str) -> BTreeSet<String> {
+/// Returns one line in `format` for each package that is linked into `package`, including itself.
+fn tree(package: &str, format: &str) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--package"])
-        .arg(package)
+        .args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"])
+        .args(["--package", package, "--format", format])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let tree = String::from_utf8(output.stdout).unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the names of all packages that are linked into `package`, including itself.
+fn dependencies(package: &str) -> BTreeSet<String> {
+    let tree = tree(package, "{p}");
     tree.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+}
+
+#[test]
+fn release_lacks_the_paused_clock_of_tokio() {
+    let tree = tree("stegcluster", "{p} {f}");
+    let tokio = tree.lines().find(|line| line.starts_with("tokio v")).unwrap();
+    assert!(tokio.contains("rt-multi-thread") && !tokio.contains("test-util"), "{tokio}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Gzips the dashboard's assets, and the reader if the variable `STEGCLUSTER_READER` names its
-//! file.
+//! file. Refuses a build for macOS that could lose records.
 
 use std::error::Error;
 use std::io::Write;
@@ -11,6 +11,7 @@ const DASHBOARD: &str = "http/dashboard";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
+    require_full_fsync()?;
 
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?).join("page");
     std::fs::create_dir_all(&out_dir)?;
@@ -35,6 +36,26 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     std::fs::write(out_dir.join("reader.rs"), reader)?;
     Ok(())
+}
+
+/// Fails unless RocksDB flushes the drive's cache. On macOS, it needs a flag for that. Our
+/// `.cargo/config.toml` has the flag, but `cargo install --git` does not read that file.
+fn require_full_fsync() -> Result<(), Box<dyn Error>> {
+    const FLAG: &str = "-DHAVE_FULLFSYNC";
+    if std::env::var("CARGO_CFG_TARGET_OS")? != "macos" {
+        return Ok(());
+    }
+    let variable = format!("CXXFLAGS_{}", std::env::var("TARGET")?.replace('-', "_"));
+    println!("cargo::rerun-if-env-changed={variable}");
+    let flags = std::env::var(&variable).unwrap_or_default();
+    if flags.split_whitespace().any(|flag| flag == FLAG) {
+        return Ok(());
+    }
+    Err(format!(
+        "this build could lose records in a power cut, because it would not flush the drive's \
+         cache. Build in a clone of the repository, or add {FLAG} to the variable {variable}"
+    )
+    .into())
 }
 
 /// Gzips `file` with a zero mtime, for reproducible builds. Returns its `Asset` as Rust source.

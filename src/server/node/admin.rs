@@ -30,7 +30,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_platform::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
-use super::restart::{RestartRequest, reexec_after};
+use super::restart::{Restart, RestartRequest, reexec_after};
 use super::scrub::Scrubber;
 use super::{histories, setup};
 use crate::http::PauseGate;
@@ -77,13 +77,8 @@ enum FaultScope {
 
 /// A fault that stops the process, and so begins only once its response is written.
 enum ProcessFault {
-    /// With a `downtime`, the node restarts itself after that time.
-    Crash {
-        downtime: Option<Duration>,
-    },
-    Term {
-        downtime: Option<Duration>,
-    },
+    Crash(Restart),
+    Term(Restart),
     /// Holds the process of [`start_freezer`].
     Freeze(Child),
 }
@@ -358,15 +353,18 @@ impl AdminExecutor {
 
     async fn inject_fault(&self, request: &FailRequest) -> AdminResult {
         check_fault(request)?;
-        // A supervised node leaves the restart to its supervisor.
-        let downtime =
-            if self.replica.config.settings.supervise { None } else { request.restart_after_ms };
-        let downtime = downtime.map(Duration::from_millis);
+        let restart = match request.restart_after_ms {
+            // A supervised node leaves the restart to its supervisor.
+            Some(ms) if !self.replica.config.settings.supervise => {
+                Restart::InPlace { downtime: Duration::from_millis(ms) }
+            }
+            Some(_) | None => Restart::External,
+        };
         let mut process_fault = None;
         let gate = self.replica.links.faults();
         let message = match request.action {
             FaultAction::Crash => {
-                process_fault = Some(ProcessFault::Crash { downtime });
+                process_fault = Some(ProcessFault::Crash(restart));
                 "crashing now".into()
             }
             FaultAction::Freeze => {
@@ -385,7 +383,7 @@ impl AdminExecutor {
             }
             FaultAction::Isolate => self.isolate(request)?,
             FaultAction::Term => {
-                process_fault = Some(ProcessFault::Term { downtime });
+                process_fault = Some(ProcessFault::Term(restart));
                 "stopping for a restart".into()
             }
             FaultAction::Deafen => {
@@ -425,10 +423,12 @@ impl AdminExecutor {
 
     async fn begin(&self, fault: ProcessFault) -> io::Result<()> {
         match fault {
-            ProcessFault::Crash { downtime: Some(downtime) } => return Err(reexec_after(downtime)),
-            ProcessFault::Crash { downtime: None } => kill_process(getpid(), Signal::KILL)?,
-            ProcessFault::Term { downtime } => {
-                self.restart.get_or_init(|| downtime);
+            ProcessFault::Crash(Restart::InPlace { downtime }) => {
+                return Err(reexec_after(downtime));
+            }
+            ProcessFault::Crash(Restart::External) => kill_process(getpid(), Signal::KILL)?,
+            ProcessFault::Term(restart) => {
+                self.restart.get_or_init(|| restart);
                 kill_process(getpid(), Signal::TERM)?;
             }
             ProcessFault::Freeze(mut freezer) => {

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use recovery::{missing_files, rejoin};
-use restart::RestartRequest;
+use restart::{Restart, RestartRequest};
 use runtimes::Runtimes;
 use security::NodeCredentials;
 use status::StatusPublisher;
@@ -132,13 +132,15 @@ fn start_and_run(
     }
     let dir = config.data_dir.clone();
     match run_until(config.clone(), cover, stop, &restart) {
-        Ok(()) => {
-            let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
-            if let Some(cause) = downtime.map(restart::reexec_after) {
+        Ok(()) => match restart.get() {
+            None => Ok(ExitReason::Stopped),
+            Some(Restart::External) => Ok(ExitReason::Restart),
+            Some(Restart::InPlace { downtime }) => {
+                let cause = restart::reexec_after(*downtime);
                 tracing::error!(%cause, "this node cannot restart");
+                Ok(ExitReason::Restart)
             }
-            Ok(ExitReason::Restart)
-        }
+        },
         Err(error) => {
             let Some(cause) = error.corruption() else { return Err(error) };
             if !has_peers(&config) {

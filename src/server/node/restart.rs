@@ -17,9 +17,17 @@ use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable;
 
-/// Set if an operator stopped the node for a restart. Holds the time after which the node restarts
-/// itself, or `None` if that is left to a supervisor.
-pub(super) type RestartRequest = Arc<OnceLock<Option<Duration>>>;
+/// Who starts a node again after an injected fault has stopped it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Restart {
+    /// Its supervisor, or else the operator.
+    External,
+    /// The node itself, after this time.
+    InPlace { downtime: Duration },
+}
+
+/// Set if an operator stopped the node for a restart.
+pub(super) type RestartRequest = Arc<OnceLock<Restart>>;
 
 /// Returns the shell command that starts this node again. It lacks the invitation, which is a
 /// secret until it is used, and which a member does not need.

@@ -12,6 +12,7 @@ mod old_version;
 mod readiness;
 pub mod recovery;
 pub mod restart;
+mod rules;
 mod runtimes;
 mod saved_settings;
 mod scrub;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use recovery::{missing_files, rejoin};
 use restart::{Restart, RestartRequest};
+use rules::{CorruptionResponse, Redundancy, Teardown};
 use runtimes::Runtimes;
 use security::NodeCredentials;
 use status::StatusPublisher;
@@ -58,7 +60,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
-use crate::rocks::{RequiredFiles, RocksStore};
+use crate::rocks::RocksStore;
 use crate::scheduler::{Scheduler, SchedulerLimits};
 use crate::service::admin::AdminHandle;
 use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps};
@@ -113,57 +115,46 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
-    Ok(start_and_run(config, cover, &stop)?)
-}
-
-/// Runs the node, and rejoins its cluster if its data is corrupt.
-fn start_and_run(
-    config: ServeConfig,
-    cover: Bytes,
-    stop: &CancellationToken,
-) -> Result<ExitReason, NodeError> {
     let stored = inspect(&config.data_dir);
-    old_version::refuse(&stored)?;
-    let restart = RestartRequest::default();
-    if let Some(cause) = check_corruption(&config, &stored)?
-        && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
+    old_version::refuse(&stored).map_err(NodeError::from)?;
+    if let Some(cause) = check_corruption(&config, &stored).map_err(NodeError::from)?
+        && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
     {
         return Ok(ExitReason::Stopped);
     }
-    let dir = config.data_dir.clone();
-    match run_until(config.clone(), cover, stop, &restart) {
-        Ok(()) => match restart.get() {
-            None => Ok(ExitReason::Stopped),
-            Some(Restart::External) => Ok(ExitReason::Restart),
-            Some(Restart::InPlace { downtime }) => {
-                let cause = restart::reexec_after(*downtime);
-                tracing::error!(%cause, "this node cannot restart");
-                Ok(ExitReason::Restart)
-            }
-        },
-        Err(error) => {
-            let Some(cause) = error.corruption() else { return Err(error) };
-            if !has_peers(&config) {
-                // Each start finds that kind again, so a store whose files were put back starts.
-                if !matches!(error, NodeError::Store { .. }) {
-                    DataDir::mark_corrupt(&dir, &cause)?;
-                }
-                return Err(NodeError::Corrupt { dir, cause });
-            }
-            DataDir::mark_corrupt(&dir, &cause)?;
-            // Rejoin in a new process, because old threads may still use the directory.
-            tracing::error!(%cause, "this node's data is corrupt; restarting to rejoin");
-            tracing::error!(cause = %restart::reexec(), "this node cannot restart");
-            Err(NodeError::Corrupt { dir, cause })
+    let restart = RestartRequest::default();
+    run_until(config.clone(), cover, &stop, &restart)
+        .map_err(|error| respond_to_corruption(&config, error))?;
+    match restart.get() {
+        None => Ok(ExitReason::Stopped),
+        Some(Restart::External) => Ok(ExitReason::Restart),
+        Some(Restart::InPlace { downtime }) => {
+            let cause = restart::reexec_after(*downtime);
+            tracing::error!(%cause, "this node cannot restart");
+            Ok(ExitReason::Restart)
         }
     }
 }
 
-/// Returns true if the node would know another one after a restart.
-fn has_peers(config: &ServeConfig) -> bool {
-    let settings = inspect(&config.data_dir).settings;
-    let has_saved_peers = settings.member().is_some_and(|saved| !saved.members.is_empty());
-    config.has_raft_port() && (has_saved_peers || config.contacts().next().is_some())
+/// Returns the error with which a node exits that has failed with `error`. If the node's data is
+/// corrupt and it has peers, this restarts the process instead.
+fn respond_to_corruption(config: &ServeConfig, error: NodeError) -> NodeError {
+    let Some(cause) = error.corruption() else { return error };
+    let dir = config.data_dir.clone();
+    // The node may have saved new peers since its start.
+    let redundancy = rules::redundancy(config, &inspect(&dir).settings);
+    let response = rules::corruption_response(&error, redundancy);
+    if response != CorruptionResponse::Exit
+        && let Err(error) = DataDir::mark_corrupt(&dir, &cause)
+    {
+        return error.into();
+    }
+    if response == CorruptionResponse::MarkAndRejoin {
+        // Rejoin in a new process, because old threads may still use the directory.
+        tracing::error!(%cause, "this node's data is corrupt; restarting to rejoin");
+        tracing::error!(cause = %restart::reexec(), "this node cannot restart");
+    }
+    NodeError::Corrupt { dir, cause }
 }
 
 /// Returns the cause if the data directory is corrupt.
@@ -182,6 +173,7 @@ fn check_corruption(config: &ServeConfig, stored: &Stored) -> Result<Option<Stri
     }
 }
 
+/// Locks the data directory, and runs the node until `stop` is cancelled or the node fails.
 fn run_until(
     config: ServeConfig,
     cover: Bytes,
@@ -193,39 +185,48 @@ fn run_until(
     let credentials = NodeCredentials::read(&config)?;
     credentials.check(&config, &inspect(&config.data_dir))?;
     let datadir = Arc::new(DataDir::open(&config.data_dir, &config.id)?);
-    credentials.check(&config, &inspect(&config.data_dir))?;
+    let stored = inspect(&config.data_dir);
+    credentials.check(&config, &stored)?;
+    let redundancy = rules::redundancy(&config, &stored.settings);
     // Hold the directory lock until the database is closed. Otherwise the next process could get
     // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
-    let mut store = None;
-    let result = runtimes.block_on(async {
-        let node =
-            Node::open(&config, &runtimes, datadir, (cover, credentials), &mut store).await?;
-        node.run(&config, stop, restart).await
-    });
-    let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
-    if disk_failed && let Some(store) = &store {
-        // Leak the store: its threads still run while the process exits, and closing it then would
-        // abort (see `close`).
-        Box::leak(Box::new(Arc::clone(store)));
-    }
-    if matches!(result, Err(NodeError::DiskStuck { .. })) {
-        // Tasks that wait for the stuck disk would never finish.
-        runtimes.abandon();
-        runtimes::kill_later();
-    } else if disk_failed {
-        // Exit immediately, so that peers fail over quickly. Pending writes are useless now.
-        runtimes.abandon();
-    } else {
-        runtimes.stop();
-        drop(runtimes);
-        if let Some(store) = store {
-            close(&store);
-        }
-    }
+    let opening = {
+        let config = config.clone();
+        let runtimes = runtimes.clone();
+        move || Node::open(&config, runtimes, &datadir, redundancy, cover, credentials)
+    };
+    let (result, store) = match runtimes.block_on(runtimes.raft.blocking(opening)) {
+        Ok((node, store)) => (runtimes.block_on(node.run(&config, stop, restart)), Some(store)),
+        Err(OpenError::BeforeStore(error)) => (Err(error), None),
+        Err(OpenError::AfterStore(error, store)) => (Err(error), Some(store)),
+    };
+    tear_down(rules::teardown(&result), runtimes, store);
     drop(locked);
     result
+}
+
+/// Ends the node's tasks, and its `store` if that was opened.
+fn tear_down(teardown: Teardown, runtimes: Runtimes, store: Option<Arc<dyn Store>>) {
+    match teardown {
+        Teardown::Orderly => {
+            runtimes.stop();
+            drop(runtimes);
+            if let Some(store) = store {
+                close(&store);
+            }
+        }
+        Teardown::Abandon | Teardown::AbandonAndKill => {
+            // Leak the store: its threads still run while the process exits, and closing it then
+            // would abort (see `close`).
+            Box::leak(Box::new(store));
+            runtimes.abandon();
+            if teardown == Teardown::AbandonAndKill {
+                runtimes::kill_later();
+            }
+        }
+    }
 }
 
 /// Logs the data directory's full path, and makes the directory private.
@@ -284,75 +285,72 @@ struct Node {
     credentials: NodeCredentials,
 }
 
+/// Why [`Node::open`] failed, and how far it got.
+enum OpenError {
+    BeforeStore(NodeError),
+    /// The caller must [tear down](tear_down) this store.
+    AfterStore(NodeError, Arc<dyn Store>),
+}
+
 impl Node {
-    async fn open(
+    /// Opens the ports, the store and the clients' credentials, in that order. Also returns the
+    /// store, which the caller must [tear down](tear_down). Blocks on the disk.
+    fn open(
         config: &ServeConfig,
-        runtimes: &Runtimes,
-        datadir: Arc<DataDir>,
-        (cover, credentials): (Bytes, NodeCredentials),
-        // Set once the database is open, so that the caller can close it even after an error.
-        database: &mut Option<Arc<dyn Store>>,
-    ) -> Result<Self, NodeError> {
+        runtimes: Runtimes,
+        datadir: &Arc<DataDir>,
+        redundancy: Redundancy,
+        cover: Bytes,
+        credentials: NodeCredentials,
+    ) -> Result<(Self, Arc<dyn Store>), OpenError> {
         // Open the ports first: a port in use is the most common mistake, and nothing has been
         // written yet.
+        let port_error = |error| OpenError::BeforeStore(NodeError::Listen(error));
         let raft_listener = if config.has_raft_port() {
-            Some(net::listen(config.raft_listen, "Raft port").await?)
+            let listening = net::listen(config.raft_listen, "Raft port");
+            Some(runtimes.block_on(listening).map_err(port_error)?)
         } else {
             None
         };
-        let client_port = net::reserve(config.listen, "client port").await?;
+        let reserving = net::reserve(config.listen, "client port");
+        let client_port = runtimes.block_on(reserving).map_err(port_error)?;
+
         // All that a user may have set wrongly is checked. What follows may take long, and changes
         // the directory.
         log::release();
-        let owned = config.clone();
-        let opened = Arc::clone(&datadir);
-        runtimes.raft.blocking(move || prepare_data_dir(&owned, &opened)).await;
-        let opened = Arc::clone(&datadir);
+        prepare_data_dir(config, datadir);
+        if redundancy == Redundancy::OnlyCopy {
+            check_tables(datadir).map_err(OpenError::BeforeStore)?;
+        }
         let disk = Disk::default();
-        let watched = disk.clone();
-        let owned = config.clone();
-        let opening = move || {
-            if !has_peers(&owned) {
-                check_tables(&opened)?;
-            }
-            open_store(&opened, watched)
-        };
-        let store = runtimes.raft.blocking(opening).await?;
-        *database = Some(Arc::clone(&store));
-        let owned = config.clone();
-        let rt = runtimes.raft.clone();
+        let store = open_store(datadir, disk.clone()).map_err(OpenError::BeforeStore)?;
+        let after_store = |error: NodeError| OpenError::AfterStore(error, Arc::clone(&store));
+
         let context =
             NodeContext { disk, trust: credentials.peer_auth(), ..NodeContext::default() };
         let backlog = context.codec_backlog.clone();
-        let opened = Arc::clone(&datadir);
-        let opening = move || Replica::open(&owned, rt, store, opened, context);
-        let replica = runtimes.raft.blocking(opening).await?;
+        let rt = runtimes.raft.clone();
+        let replica = Replica::open(config, rt, Arc::clone(&store), Arc::clone(datadir), context)
+            .map_err(after_store)?;
         warn_about_config(config, &replica.warnings);
-        let owned = config.clone();
-        let warnings = replica.warnings.clone();
-        let opening = move || {
-            let access =
-                AccessControl::open(owned.settings.tokens.as_deref(), &owned.data_dir, warnings)?;
-            // All credentials have proved usable, and the node has not used the network yet.
-            let member = match SavedSettings::load(datadir.path()) {
-                // The node got this far only with `--allow-less-protection`.
-                Err(DataDirError::Corrupt { .. }) => None,
-                loaded => loaded?.member,
-            };
-            SavedSettings::save(&datadir, &owned, member)?;
-            Ok::<_, NodeError>(access)
-        };
-        let access = runtimes.client.blocking(opening).await?;
-        let metrics = Arc::clone(&replica.metrics);
+
+        let tokens = config.settings.tokens.as_deref();
+        let access = AccessControl::open(tokens, &config.data_dir, replica.warnings.clone())
+            .map_err(|error| after_store(error.into()))?;
+        // All credentials have proved usable, and the node has not used the network yet.
+        rules::member_to_keep(SavedSettings::load(datadir.path()))
+            .and_then(|member| SavedSettings::save(datadir, config, member))
+            .map_err(|error| after_store(error.into()))?;
+
         let limits = SchedulerLimits {
             memory_bytes: config.request_bytes(),
             threads: config.settings.codec_threads,
             queue_timeout: Duration::from_secs(config.settings.queue_timeout_s),
         };
+        let metrics = Arc::clone(&replica.metrics);
         let scheduler = Scheduler::start(limits, &runtimes.client, metrics, backlog)
-            .map_err(NodeError::Runtime)?;
-        let runtimes = runtimes.clone();
-        Ok(Self {
+            .map_err(|error| after_store(NodeError::Runtime(error)))?;
+        let node = Self {
             replica,
             runtimes,
             raft_listener,
@@ -361,7 +359,8 @@ impl Node {
             cover,
             access,
             credentials,
-        })
+        };
+        Ok((node, store))
     }
 
     async fn run(
@@ -580,10 +579,11 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
 /// files.
 fn check_tables(datadir: &DataDir) -> Result<(), NodeError> {
     let dir = datadir.store();
-    // `open_store` creates a missing store, or explains why it cannot be opened.
+    // Keep RocksDB away from a missing directory: only `open_store` may create it.
     if !dir.exists() {
         return Ok(());
     }
+    // `open_store` explains why a store cannot be opened.
     let Ok(store) = RocksStore::open_intact_part(&dir) else { return Ok(()) };
     let checked = WatchedStore::new(store, Disk::default());
     recovery::recover::check_entries(&checked).map_err(|cause| NodeError::Store { dir, cause })
@@ -591,17 +591,13 @@ fn check_tables(datadir: &DataDir) -> Result<(), NodeError> {
 
 /// Opens the database, and completes a quarantine.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
-    let quarantine_dir = datadir.quarantine_dir();
+    let required = rules::required_files(&datadir.identity(), datadir.quarantine_dir().as_deref());
     let is_current = old_version::is_current(datadir);
-    let store = {
-        // After corruption, the node begins with an empty database.
-        let exists = datadir.identity().cluster_uuid.is_some() && quarantine_dir.is_none();
-        let required = RequiredFiles { store: exists, seq_file: exists };
+    let store =
         RocksStore::open_requiring(&datadir.store(), required).map_err(|cause| match cause {
             StoreError::Full(_) => NodeError::from_store(datadir.path(), &cause),
             cause => NodeError::Store { dir: datadir.store(), cause },
-        })?
-    };
+        })?;
     let store = Arc::new(WatchedStore::new(store, disk));
     if is_current {
         old_version::mark_checked(datadir);

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
-use stegcluster_config::{Layer, Source, datadir, local_node, settings};
+use stegcluster_config::{Layer, Settings, Source, datadir, local_node, settings};
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::observe::log::{self, LogFilter};
 use stegcluster_server::node::{self, ExitReason, ServeError};
@@ -79,6 +79,30 @@ pub struct ServeArgs {
     temporary: bool,
 }
 
+/// What this process is to its node.
+#[derive(Clone, Copy)]
+enum ProcessRole {
+    /// It starts the node as its child, and restarts it after a crash.
+    Supervisor,
+    /// It is the child of a supervisor.
+    SupervisedNode,
+    /// It is the node, and has no supervisor of ours.
+    Node,
+}
+
+impl ProcessRole {
+    fn of(args: &ServeArgs, settings: &Settings) -> Self {
+        // A supervised node has all settings of its supervisor, including `supervise`.
+        if args.supervised {
+            Self::SupervisedNode
+        } else if settings.supervise {
+            Self::Supervisor
+        } else {
+            Self::Node
+        }
+    }
+}
+
 /// Runs the node, or prints its configuration.
 ///
 /// # Errors
@@ -113,12 +137,13 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let additions = log_additions(&resolved.values);
     let filter = LogFilter { setting: &config.settings.log_filter, additions: &additions };
     log::init(config.settings.log_format, filter, colour).map_err(anyhow::Error::msg)?;
-    if config.settings.supervise && !args.supervised {
-        log::release();
-        return process::supervise(process::Restart::AfterCrash { listen: config.listen });
-    }
-    if args.supervised {
-        process::exit_with_parent();
+    match ProcessRole::of(args, &config.settings) {
+        ProcessRole::Supervisor => {
+            log::release();
+            return process::supervise(process::Restart::AfterCrash { listen: config.listen });
+        }
+        ProcessRole::SupervisedNode => process::exit_with_parent(),
+        ProcessRole::Node => {}
     }
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");

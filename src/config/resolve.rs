@@ -19,6 +19,7 @@ use crate::layer::Layer;
 pub use crate::layer::RESTART_VARIABLE;
 use crate::nodes::{NodeList, can_bind, client_addresses};
 use crate::package::runner_of_node;
+use crate::refusal::Refusal;
 use crate::saved::flag;
 use crate::serve_config::ServeConfig;
 use crate::settings::{self, NodeSettings, Settings};
@@ -61,16 +62,21 @@ pub struct ResolvedConfig {
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
     /// See [`Self::check_start`].
-    refusal: Option<String>,
+    refusal: Option<Refusal>,
+    /// The runner for which a refusal is worded.
+    runner: Runner,
 }
 
 impl ResolvedConfig {
     /// Checks what only a start needs: a data directory with a member, or a way to become one.
     ///
     /// # Errors
-    /// [`ConfigError::Refused`].
+    /// [`ConfigError::Refused`], or [`ConfigError::NoHome`].
     pub fn check_start(&self) -> Result<()> {
-        self.refusal.clone().map_or(Ok(()), |refusal| Err(ConfigError::Refused(refusal)))
+        match self.refusal.clone() {
+            Some(refusal) => Err(refusal.into_error(&self.values, self.runner)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the restrictions that only the last start gave, each as a flag.
@@ -190,7 +196,6 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let survey = Survey::take(&given, &layers.user_dirs, layers.package_file.as_deref());
     let Decision { id, stored, start, refusal } =
         decide(&flags, &survey).map_err(|refusal| refusal.into_error(&layer, layers.runner))?;
-    let refusal = refusal.map(|refusal| refusal.into_error(&layer, layers.runner).to_string());
     check_id(&id, given.nodes.as_ref(), &layer)?;
 
     // The data directory and the node's name complete the settings.
@@ -236,7 +241,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     layer.replace("data_dir", config.data_dir.display());
     layer.replace("invitation", "");
     let warnings = [layer.warnings.clone(), topology.warnings].concat();
-    Ok(ResolvedConfig { config, values: layer, warnings, refusal })
+    Ok(ResolvedConfig { config, values: layer, warnings, refusal, runner: layers.runner })
 }
 
 /// Checks that the values of `config` fit each other and this machine.

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::layer::Layer;
 use crate::settings::{self, Settings, SnapshotConfig};
 use crate::timings::TimingPreset;
-use crate::values::format_duration_or_never;
+use crate::values::SoloAfter;
 
 /// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
 /// upper bound fits a JPEG of 200 MP.
@@ -33,7 +33,7 @@ pub fn add(layer: &mut Layer) -> Result<()> {
     layer.set_default("connections_max", limits::CLIENT_CONNECTIONS_MAX.min(affordable));
 
     let preset = layer.parse_or("timings.preset", TimingPreset::default())?;
-    layer.set_default("solo_after", format_duration_or_never(Some(preset.solo_after())));
+    layer.set_default("solo_after", SoloAfter::Timeout(preset.solo_after()));
     let snapshots = SnapshotConfig::default();
     layer.set_default("snapshots.every_entries", snapshots.every_entries);
     layer.set_default("snapshots.keep_entries", snapshots.keep_entries);

@@ -43,3 +43,4 @@ pub use self::serve_config::{ServeConfig, Start};
 pub use self::settings::{Settings, SnapshotConfig};
 pub use self::survey::{UserNodes, runner_of_this_machine};
 pub use self::timings::{TimingPreset, Timings};
+pub use self::values::SoloAfter;

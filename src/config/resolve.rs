@@ -27,6 +27,7 @@ use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
 use crate::stored::{members_at, with_id};
 use crate::survey::Survey;
 use crate::user_dirs::UserDirs;
+use crate::values::SoloAfter;
 
 /// The cluster's name, unless the setting `cluster` gives one.
 pub const CLUSTER_DEFAULT: &str = "stegcluster";
@@ -251,7 +252,11 @@ fn check(config: &ServeConfig, layer: &Layer) -> Result<(), Mismatch> {
     let Settings { memory_mib, cover_cache_mib, solo_after, .. } = config.settings;
     let election = Duration::from_millis(config.timings.election_timeout_max_ms);
     let cause = format!("must be over {election:?}, or nodes go solo during an election");
-    Mismatch::require(solo_after.is_none_or(|time| time > election), cause, &["solo_after"])?;
+    let outlasts_election = match solo_after {
+        SoloAfter::Timeout(time) => time > election,
+        SoloAfter::Never => true,
+    };
+    Mismatch::require(outlasts_election, cause, &["solo_after"])?;
 
     let reserved = limits::MEMORY_RESERVED_MIB + REQUESTS_MIB_MIN;
     let cause = format!(
@@ -344,7 +349,7 @@ codec_threads: 3
         assert_eq!(config.listen.to_string(), "127.0.0.1:8081");
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
         assert!(resolved.check_start().is_err());
-        assert_eq!(config.settings.solo_after, Some(Duration::from_secs(5)));
+        assert_eq!(config.settings.solo_after, SoloAfter::Timeout(Duration::from_secs(5)));
         assert_eq!(
             (config.timings, config.snapshots),
             (Timings::default(), SnapshotConfig::default())
@@ -365,7 +370,10 @@ codec_threads: 3
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5003");
         assert_eq!(config.peers[0].http_addr, "127.0.0.1:8081");
         assert_eq!(config.data_dir, PathBuf::from("/var/lib/steg/n3"));
-        assert_eq!((config.settings.solo_after, config.settings.codec_threads), (None, 3));
+        assert_eq!(
+            (config.settings.solo_after, config.settings.codec_threads),
+            (SoloAfter::Never, 3)
+        );
         assert_eq!(config.settings.log_format, LogFormat::Json);
         assert_eq!(config.timings, TimingPreset::Wan.timings());
         assert_eq!(config.snapshots, SnapshotConfig { every_entries: 500, keep_entries: 0 });
@@ -496,7 +504,10 @@ codec_threads: 3
         let resolved = resolve(&layers(&[("timings.preset", "wan")], &[], "")).unwrap();
         let wan = TimingPreset::Wan.timings();
         assert_eq!(resolved.config.timings, wan);
-        assert_eq!(resolved.config.settings.solo_after, Some(TimingPreset::Wan.solo_after()));
+        assert_eq!(
+            resolved.config.settings.solo_after,
+            SoloAfter::Timeout(TimingPreset::Wan.solo_after())
+        );
         assert!(resolved.to_yaml().contains("preset: wan"));
         let error =
             resolve(&layers(&[("timings.preset", "moon")], &[], "")).unwrap_err().to_string();

@@ -19,6 +19,7 @@ use crate::error::Source;
 use crate::layer::Layer;
 use crate::nodes::{Contact, Endpoint, Machine};
 use crate::serve_config::ServeConfig;
+use crate::values::SoloAfter;
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
@@ -243,7 +244,7 @@ impl Layer {
         let restricts = |key: &&str| match *key {
             "listen" => !config.listen.ip().is_unspecified(),
             "raft_listen" => !config.raft_listen.ip().is_unspecified(),
-            "solo_after" => config.settings.solo_after.is_none(),
+            "solo_after" => config.settings.solo_after == SoloAfter::Never,
             // Behind a proxy, a request from this machine may be a stranger's.
             _ => config.settings.public_url.is_some(),
         };
@@ -342,9 +343,9 @@ mod tests {
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE].map(|file| dir.path().join(file));
         for file in &files {
             fs::write(file, "{").unwrap();
-            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, None);
+            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, SoloAfter::Never);
             fs::remove_file(file).unwrap();
-            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, None);
+            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, SoloAfter::Never);
         }
         files.iter().for_each(|file| fs::write(file, "{").unwrap());
         assert!(start(&datadir, "").unwrap_err().contains("restrictions are unknown"));

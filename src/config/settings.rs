@@ -22,7 +22,7 @@ use crate::heading::{CLUSTER, PROCESS, SECURITY};
 use crate::nodes::{Contacts, NodeList, PeerConfig, parse_contacts};
 use crate::timings::TimingPreset;
 use crate::tls::TlsSettings;
-use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
+use crate::values::{self, SoloAfter, UrlOrEmpty, integer, variant};
 
 const ID_DEFAULT: &str = "n1";
 
@@ -106,8 +106,8 @@ pub struct Settings {
     #[arg(long, value_name = "FILE", help_heading = PROCESS)]
     pub cover: Option<PathBuf>,
     /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
-    #[arg(long, value_name = "TIME", value_parser = values::duration_or_never, help_heading = CLUSTER)]
-    pub solo_after: DurationOrNever,
+    #[arg(long, value_name = "TIME", value_parser = values::solo_after, help_heading = CLUSTER)]
+    pub solo_after: SoloAfter,
     /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700
     /// ms [default: lan]
     #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]

@@ -11,9 +11,17 @@ use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use stegcluster_api::limits;
 use stegcluster_platform::observe::log::check_filter;
 
-/// `None` stands for `never`. Clap would take a plain `Option` for a setting that may be unset.
-pub type DurationOrNever = Option<Duration>;
-/// `None` stands for the empty text, which overrides the URL of another source.
+/// When a node without a quorum enters solo mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SoloAfter {
+    /// After this time without a quorum.
+    Timeout(Duration),
+    /// The node keeps waiting for a quorum.
+    Never,
+}
+
+/// `None` stands for the empty text, which overrides the URL of another source. Clap would take a
+/// plain `Option` for a setting that may be unset.
 pub type UrlOrEmpty = Option<String>;
 
 /// Returns a parser for an integer in `range`.
@@ -60,18 +68,23 @@ pub fn url_or_empty(text: &str) -> Result<UrlOrEmpty, String> {
     }
 }
 
-pub fn duration_or_never(text: &str) -> Result<DurationOrNever, String> {
+pub fn solo_after(text: &str) -> Result<SoloAfter, String> {
     if text == "never" {
-        return Ok(None);
+        return Ok(SoloAfter::Never);
     }
     match stegcluster_api::parse_duration(text) {
         Ok(time) if time.is_zero() => Err("must be positive, or never".to_owned()),
-        Ok(time) => Ok(Some(time)),
+        Ok(time) => Ok(SoloAfter::Timeout(time)),
         Err(_) => Err(format!("{text:?} is not a duration, such as 5s or 1500ms, or never")),
     }
 }
 
-/// Returns the text that [`duration_or_never`] parses as `time`.
-pub fn format_duration_or_never(time: DurationOrNever) -> String {
-    time.map_or("never".to_owned(), |time| humantime::format_duration(time).to_string())
+/// Writes the text that [`solo_after`] parses.
+impl Display for SoloAfter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Timeout(time) => write!(f, "{}", humantime::format_duration(*time)),
+            Self::Never => f.write_str("never"),
+        }
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
+use stegcluster_config::SoloAfter;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::Replica;
@@ -22,8 +23,13 @@ use crate::state::{NodeFacts, NodeState, Place};
 /// Safe: it only observes.
 pub async fn publish(replica: Replica) {
     let timings = replica.config.timings;
+    let solo_after = replica.config.settings.solo_after;
     let solo_timings = SoloTimings {
-        after: replica.config.settings.solo_after.unwrap_or_default(),
+        after: match solo_after {
+            SoloAfter::Timeout(time) => time,
+            // The loop below never runs this timer.
+            SoloAfter::Never => Duration::ZERO,
+        },
         heartbeat: Duration::from_millis(timings.heartbeat_interval_ms),
         contact_age_max: Duration::from_millis(timings.election_timeout_max_ms),
     };
@@ -43,7 +49,7 @@ pub async fn publish(replica: Replica) {
         let now = clock::now();
         log_lost_election(&replica, &mut last_lost);
         let sample = sample_quorum(&replica, now);
-        if replica.config.settings.solo_after.is_some() {
+        if solo_after != SoloAfter::Never {
             if let Some(SoloTransition::Begin { isolated: elapsed }) = rules.tick(now, &sample) {
                 isolated = Some(elapsed);
             }

@@ -25,7 +25,9 @@ use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteD
 use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::DataDir;
-use stegcluster_config::{PeerConfig, ServeConfig, Settings, SnapshotConfig, Start, Timings};
+use stegcluster_config::{
+    PeerConfig, ServeConfig, Settings, SnapshotConfig, SoloAfter, Start, Timings,
+};
 use stegcluster_platform::net;
 use stegcluster_platform::rt::RaftRt;
 use stegcluster_platform::sim::{self, disk, process};
@@ -122,7 +124,7 @@ impl Host {
         let me = peer(index);
         let ip = ip_of(index);
         let mut plain = Settings::default();
-        plain.solo_after = settings.solo_after;
+        plain.solo_after = settings.solo_after.map_or(SoloAfter::Never, SoloAfter::Timeout);
         plain.memory_mib = 256;
         let config = ServeConfig {
             cluster_name: "sim".into(),

@@ -161,29 +161,32 @@ impl Service {
     ) -> Result<(Ancestry, WatermarkOutput)> {
         let sha256 = input.upload.sha256;
         let copies = Arc::clone(index);
-        let ancestry = match self.blocking(move || copies.recorded_parents(sha256)).await? {
-            Some(parents) => Ancestry::Known(parents),
-            None => match self.search_and_copy(input, &key, index).await? {
-                Some((parents, output)) => return Ok((Ancestry::Known(parents), output)),
-                None => self.search_parents(&input.upload, index).await?,
-            },
-        };
+        if let Some(parents) = self.blocking(move || copies.recorded_parents(sha256)).await? {
+            return Ok((Ancestry::Known(parents), self.make_copy(input, &key).await?));
+        }
+        // Of a JPEG, the search reads only the luma, and the copy needs all coefficients.
+        let can_share_decoding =
+            !input.upload.file.info().is_jpeg && !self.is_host_cached(input, &key);
+        if can_share_decoding {
+            match self.search_and_copy(input, &key, index).await {
+                // Two separate jobs need less memory.
+                Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {}
+                result => return result,
+            }
+        }
+        let ancestry = self.search_parents(&input.upload, index).await?;
         Ok((ancestry, self.make_copy(input, &key).await?))
     }
 
     /// Does [`Self::search_parents`] and [`Self::make_copy`] in one job, which decodes the upload
-    /// only once. Returns `None` if that saves nothing, or needs more memory than this node has.
+    /// only once.
     async fn search_and_copy(
         &self,
         input: &WatermarkInput,
         key: &WatermarkKey,
         index: &Arc<LedgerCopies>,
-    ) -> Result<Option<(Vec<Parent>, WatermarkOutput)>> {
+    ) -> Result<(Ancestry, WatermarkOutput)> {
         let info = input.upload.file.info();
-        // Of a JPEG, the search reads only the luma, and the copy needs all coefficients.
-        if info.is_jpeg || self.is_host_cached(input, key) {
-            return Ok(None);
-        }
         let copy_cost = input.cost();
         // The decoded image stays in memory during the search.
         let cost = copy_cost.max(info.raster_bytes + cost::trace(info, &[]));
@@ -199,14 +202,11 @@ impl Service {
             let source = decoded.open()?;
             memory.shrink(copy_cost);
             let load = |embedder: &Embedder| HostImage::from_file(source, options, embedder);
-            Ok(Some((parents, copy_job.run(load, memory)?)))
+            Ok((Ancestry::Known(parents), copy_job.run(load, memory)?))
         };
         let result = self.run_job(cost, job).await;
         self.update_cache_metrics();
-        match result {
-            Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => Ok(None),
-            result => result?,
-        }
+        result?
     }
 
     /// Searches the upload for copies on a codec thread.

@@ -187,7 +187,7 @@ pub async fn embed(
         wants_changes: fields.flag("changes")?.unwrap_or(false) && as_json,
         by,
         test_run,
-        as_json,
+        response_form: representation.response_form(),
     };
     let embedded = service.embed(request).await?;
     if !as_json {
@@ -339,7 +339,8 @@ pub async fn mark(
         background: fields.parsed("background")?,
         keep_metadata: fields.parsed::<Metadata>("metadata")?.and_then(Metadata::to_keep),
     };
-    let request = MarkRequest { id, image, recipient, title, options, as_json, by };
+    let response_form = representation.response_form();
+    let request = MarkRequest { id, image, recipient, title, options, response_form, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =
         service.mark(request).await?;
     let media_type = sniff_mime(&file);

@@ -4,6 +4,7 @@
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, VARY};
 
 use super::reply::Response;
+use crate::service::ResponseForm;
 
 /// The form of a response. `F` is an image format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +17,13 @@ pub enum Representation<F> {
 impl<F: Copy + Default + PartialEq> Representation<F> {
     pub fn is_json(self) -> bool {
         self == Self::Json
+    }
+
+    pub fn response_form(self) -> ResponseForm {
+        match self {
+            Self::Json => ResponseForm::Json,
+            Self::Raw(_) => ResponseForm::Raw,
+        }
     }
 
     /// Returns the format of the image. The form's `field` overrides `Accept`, unless it is the

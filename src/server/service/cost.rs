@@ -121,9 +121,21 @@ pub fn recipients(list_bytes: usize) -> u64 {
     96 * list_bytes.min(LIST_BYTES_MAX) as u64
 }
 
-/// Returns what a job keeps for a response with a file. JSON also holds that file in base64.
-pub fn response(file_bytes: u64, as_json: bool) -> u64 {
-    if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
+/// How a response carries its file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResponseForm {
+    /// The file is the body.
+    Raw,
+    /// The body is JSON, which needs extra memory for the file in base64.
+    Json,
+}
+
+/// Returns what a job keeps for a response with a file.
+pub fn response(file_bytes: u64, form: ResponseForm) -> u64 {
+    match form {
+        ResponseForm::Raw => file_bytes,
+        ResponseForm::Json => file_bytes + file_bytes / 3 * 4 + 4096,
+    }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use stegcluster_stego::{
 use stegcluster_types::{Digest, Method, OutputFormat};
 
 use super::seed::{EmbedIdentity, Seed};
-use super::{Clearance, Result, Service, ServiceError, cost};
+use super::{Clearance, ResponseForm, Result, Service, ServiceError, cost};
 use crate::scheduler::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
@@ -50,8 +50,7 @@ pub struct EmbedRequest {
     pub robust: bool,
     /// True to also compare the stego image with its cover.
     pub wants_changes: bool,
-    /// True if the response is JSON, which needs extra memory for base64.
-    pub as_json: bool,
+    pub response_form: ResponseForm,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
     /// If set, the record is a test record of this run.
@@ -255,7 +254,7 @@ impl Service {
 
     /// Embeds the secret on a codec thread.
     async fn run_embed(&self, input: &Arc<EmbedInput>, seed: Seed) -> Result<EmbedOutput> {
-        let EmbedRequest { robust, as_json, wants_changes, .. } = input.request;
+        let EmbedRequest { robust, response_form, wants_changes, .. } = input.request;
         let options = JobOptions { robust };
         let params = input.params(None, &seed);
         let mut probed = None;
@@ -289,7 +288,10 @@ impl Service {
                 _ => None,
             };
             let map_bytes = changes.as_ref().map_or(0, |changes| changes.map_b64.len());
-            memory.shrink(cost::response((outcome.stego.file.len() + map_bytes) as u64, as_json));
+            memory.shrink(cost::response(
+                (outcome.stego.file.len() + map_bytes) as u64,
+                response_form,
+            ));
             Ok(EmbedOutput { outcome, changes, memory })
         };
         let output = self.run_job(cost, job).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stegcluster_stego::{ChangeMap, ExtractWarning, Passphrase, Secret, StegoError, changes};
 
-use super::{Result, Service, cost};
+use super::{ResponseForm, Result, Service, cost};
 use crate::scheduler::Reservation;
 
 /// The memory for a compressed secret, whose size no header reveals. If it needs more, the job is
@@ -57,10 +57,13 @@ impl Service {
                     codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
                 let Secret { name, bytes: secret, warning } = extracted;
                 let mime = stegcluster_stego::sniff_mime(&secret);
-                memory.shrink(cost::response(secret.len() as u64, true));
+                memory.shrink(cost::response(secret.len() as u64, ResponseForm::Json));
                 Ok(ExtractResult { secret: secret.into(), name, mime, warning, memory })
             };
-            match self.run_job(reading_bytes + cost::response(inflated_bytes, true), job).await? {
+            match self
+                .run_job(reading_bytes + cost::response(inflated_bytes, ResponseForm::Json), job)
+                .await?
+            {
                 Err(StegoError::OutOfMemory) => inflated_bytes *= INFLATED_GROWTH,
                 result => return Ok(result?),
             }

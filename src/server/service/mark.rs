@@ -26,7 +26,7 @@ use stegcluster_watermark::{
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
 use super::upload::InspectedImage;
-use super::{Result, Service, ServiceError, cost};
+use super::{ResponseForm, Result, Service, ServiceError, cost};
 use crate::scheduler::{Reservation, SchedulerError};
 
 const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
@@ -43,8 +43,7 @@ pub struct MarkRequest {
     pub recipient: Recipient,
     pub title: Option<Title>,
     pub options: MarkOptions,
-    /// True if the response is JSON, which needs extra memory for base64.
-    pub as_json: bool,
+    pub response_form: ResponseForm,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
 }
@@ -71,7 +70,7 @@ struct WatermarkInput {
     recipient: Recipient,
     title: Option<Title>,
     options: MarkOptions,
-    as_json: bool,
+    response_form: ResponseForm,
 }
 
 /// One watermarked copy and its metadata.
@@ -107,13 +106,13 @@ impl Service {
     /// A codec or scheduler error means that no record was committed. After a ledger error the
     /// outcome is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
-        let MarkRequest { id, image, recipient, title, options, as_json, by } = request;
+        let MarkRequest { id, image, recipient, title, options, response_form, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let key = self.active_watermark_key().await?;
         let upload = Arc::new(self.inspect(image).await?);
         let pixel_digest = self.pixel_digest(&upload).await?;
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
-        let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
+        let input = WatermarkInput { upload, mark_id, recipient, title, options, response_form };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let (ancestry, output) = self.find_parents_and_copy(&input, key, &index).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
@@ -363,7 +362,7 @@ impl WatermarkInput {
         copy: MarkedCopy,
         mut memory: Reservation,
     ) -> WatermarkOutput {
-        memory.shrink(cost::response(copy.file.len() as u64, self.as_json));
+        memory.shrink(cost::response(copy.file.len() as u64, self.response_form));
         let mark = Watermark {
             id: self.mark_id,
             recipient: Some(self.recipient),
@@ -436,7 +435,7 @@ mod tests {
             recipient: recipient.parse().unwrap(),
             title: None,
             options: MarkOptions::default(),
-            as_json: false,
+            response_form: ResponseForm::Raw,
             by: None,
         }
     }

@@ -39,6 +39,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
+pub use self::cost::ResponseForm;
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{ProgramError, Result, ServiceError};
 pub use self::extract::ExtractResult;

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use super::Clearance;
 use super::testing::{MemoryLedger, TestService};
-use super::{EmbedRequest, ServiceError};
+use super::{EmbedRequest, ResponseForm, ServiceError};
 use crate::scheduler::Requester;
 
 fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
@@ -35,7 +35,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         metadata: MetadataPolicy::Drop,
         robust: false,
         wants_changes: false,
-        as_json: false,
+        response_form: ResponseForm::Raw,
         by: None,
         test_run: None,
         name: None,

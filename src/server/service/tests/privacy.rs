@@ -14,7 +14,9 @@ use stegcluster_stego::{Codec, EmbedParams, Passphrase};
 use stegcluster_types::{CopyFormat, Digest, Method, OutputFormat};
 
 use crate::service::testing::TestService;
-use crate::service::{EmbedRequest, EmbedResult, MarkRequest, Result, Service, ServiceError};
+use crate::service::{
+    EmbedRequest, EmbedResult, MarkRequest, ResponseForm, Result, Service, ServiceError,
+};
 
 const SECRET: &[u8] = b"4711";
 
@@ -43,7 +45,7 @@ fn request(method: Method) -> EmbedRequest {
         metadata: MetadataPolicy::Auto,
         robust: false,
         wants_changes: false,
-        as_json: false,
+        response_form: ResponseForm::Raw,
         by: None,
         test_run: None,
     }
@@ -195,7 +197,7 @@ async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
         recipient: "anna".parse().unwrap(),
         title: None,
         options,
-        as_json: false,
+        response_form: ResponseForm::Raw,
         by: None,
     };
     let marked = service.mark(request).await.unwrap();

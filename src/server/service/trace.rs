@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
+use stegcluster_api::record::{ChainHead, Record, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
     TraceResponse, TracedImage, caveat,
@@ -163,14 +163,14 @@ impl Service {
         let (index, lookup) = self
             .blocking(move || Lookup::new(&index, digest, offered).map(|lookup| (index, lookup)))
             .await?;
-        let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
+        let Lookup { head, exact, originals, unknown } = lookup;
         let probed = self.probe(image).await;
         let info = probed.as_ref().ok().map(|file| *file.info());
         let searched = match probed {
             Ok(_) if exact.is_some() && index.keys() == 0 => Ok(response(sha256)),
             Ok(file) => {
                 let image = InspectedImage { file, sha256 };
-                let exact = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
+                let exact = exact.as_ref().and_then(|exact| Some(exact.record.mark.as_ref()?.id));
                 self.search(SearchInput { image, exact, index }, originals.clone()).await
             }
             Err(error) => Err(error),
@@ -180,15 +180,17 @@ impl Service {
             Err(error) if exact.is_none() => return Err(error),
             // A file that cannot be decoded has no readable watermark.
             Err(error) if is_unreadable(&error) => response(sha256),
-            Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. })) if is_trusted => {
+            Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. }))
+                if exact.as_ref().is_some_and(|it| it.origin == Origin::ThisCluster) =>
+            {
                 let message = format!("the file was not searched for watermarks: {error}");
                 let warning = Warning::new("not_searched", message);
                 TraceResponse { warnings: vec![warning], ..response(sha256) }
             }
             Err(error) => return Err(error),
         };
-        if let Some(record) = exact {
-            response = with_exact_record(response, record, is_trusted);
+        if let Some(exact) = exact {
+            response = with_exact_record(response, exact);
         }
         response
             .warnings
@@ -244,13 +246,37 @@ fn infos_of(images: &[KnownOriginal]) -> Vec<ImageInfo> {
     images.iter().map(|image| *image.upload.file.info()).collect()
 }
 
+/// The record with the digest of the traced file.
+struct ExactMatch {
+    record: Record,
+    origin: Origin,
+}
+
+/// Where a record comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A node of this cluster has computed the record's digest.
+    ThisCluster,
+    /// The record may come from a backup, which can claim any digest.
+    MaybeBackup,
+}
+
+impl ExactMatch {
+    fn find(ledger: &Ledger, digest: &Digest) -> Result<Option<Self>> {
+        let Some(record) = ledger.by_stego_digest(digest)? else { return Ok(None) };
+        let origin = if ledger.may_be_restored(&record)? {
+            Origin::MaybeBackup
+        } else {
+            Origin::ThisCluster
+        };
+        Ok(Some(Self { record, origin }))
+    }
+}
+
 /// What the ledger says about the files of a request.
 struct Lookup {
     head: ChainHead,
-    /// The record with the digest of the traced file.
-    exact: Option<Record>,
-    /// False if that record may come from a backup, which can claim any digest.
-    is_trusted: bool,
+    exact: Option<ExactMatch>,
     /// An image that was marked before and after a change of its metadata is here twice.
     originals: Vec<KnownOriginal>,
     /// An error for each other original.
@@ -288,10 +314,11 @@ impl Lookup {
             return Err(error.clone());
         }
         let ledger = &index.ledger;
-        let exact = digest.map(|digest| ledger.by_stego_digest(&digest)).transpose()?.flatten();
-        let is_restored = exact.as_ref().map(|it| ledger.may_be_restored(it)).transpose()?;
-        let is_trusted = is_restored == Some(false);
-        Ok(Self { head: ledger.head()?, exact, is_trusted, originals, unknown })
+        let exact = match digest {
+            Some(digest) => ExactMatch::find(ledger, &digest)?,
+            None => None,
+        };
+        Ok(Self { head: ledger.head()?, exact, originals, unknown })
     }
 }
 
@@ -313,13 +340,16 @@ fn mention_unread_nodes(traced: &mut TraceResponse) {
     }
 }
 
-/// Adds the `record` that has the traced file's digest. Unless it `is_trusted`, the image overrules
-/// it: by the watermark of somebody else, or by being an original.
-fn with_exact_record(mut traced: TraceResponse, record: Record, is_trusted: bool) -> TraceResponse {
+/// Adds the record that has the traced file's digest. If it may come from a backup, the image
+/// overrules it: by the watermark of somebody else, or by being an original.
+fn with_exact_record(mut traced: TraceResponse, exact: ExactMatch) -> TraceResponse {
+    let ExactMatch { record, origin } = exact;
     let is_named = traced.records.iter().any(|named| named.record.id == record.id);
     let is_original = traced.leads.iter().any(|lead| lead.kind == LeadKind::Original);
     let is_overruled = match record.mark {
-        Some(_) => !is_named && !is_trusted && (traced.is_traced() || is_original),
+        Some(_) => {
+            !is_named && origin == Origin::MaybeBackup && (traced.is_traced() || is_original)
+        }
         // The cover of a stego image may have been a watermarked copy.
         None => traced.is_traced(),
     };
@@ -416,8 +446,8 @@ fn describe_image(
     let next_step = next_step(image.is_informed);
     let mut scores = Vec::new();
     let mut newest: Option<Record> = None;
-    // The title of the best named copy, or else of the best lead. Others may be of another mailing.
-    let mut own_title: Option<Option<Title>> = None;
+    // The best named copy, or else the best lead, gives the title. Others may be of another mailing.
+    let mut best: Option<Record> = None;
     let leads_before = traced.leads.len();
     let is_anybody_named = image.named().next().is_some();
     for copy in image.scores.copies.iter().take(SCORES_MAX) {
@@ -441,7 +471,7 @@ fn describe_image(
         }
         let unproved = unproved(copy, is_anybody_named, next_step);
         if score.named || !is_anybody_named && unproved.is_some() {
-            own_title.get_or_insert_with(|| record.mark.as_ref()?.title.clone());
+            best.get_or_insert_with(|| record.clone());
         }
         if let Some((kind, message)) = unproved {
             let detail = match copy.outcome {
@@ -468,9 +498,13 @@ fn describe_image(
     }
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
     let detection = if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind };
+    let title = match best {
+        Some(record) => record.mark.and_then(|mark| mark.title),
+        None => mark.title,
+    };
     let mut described = TracedImage {
         original_sha256: image.original,
-        title: own_title.unwrap_or(mark.title),
+        title,
         width: mark.width,
         height: mark.height,
         detection,

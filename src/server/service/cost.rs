@@ -28,6 +28,27 @@ const WATERMARK_BYTES_PER_COLUMN: u64 = 4700;
 /// One image in a report: its JPEG, and that in base64 in a growing page.
 const PREVIEW_BYTES: u64 = 8 * MIB;
 
+/// What each job needs for a pixel, besides its decoded image: see [`with_image`]. A job that works
+/// on the DCT coefficients of a JPEG has a figure of its own.
+mod bytes_per_pixel {
+    pub const EMBED: u64 = 11;
+    pub const EMBED_ADAPTIVE: u64 = 17;
+    pub const EMBED_COEFFICIENTS: u64 = 9;
+    pub const ROBUST: u64 = 9;
+    pub const ROBUST_COEFFICIENTS: u64 = 5;
+    pub const CAPACITY: u64 = 11;
+    pub const EXTRACT: u64 = 15;
+    pub const EXTRACT_COEFFICIENTS: u64 = 5;
+    pub const COMPARE: u64 = 4;
+    pub const ENLARGE: u64 = 8;
+    pub const MARK: u64 = 16;
+    pub const MARK_COEFFICIENTS: u64 = 4;
+    pub const TRACE_READING: u64 = 1;
+    /// The search for a watermark or for a robust secret.
+    pub const SEARCH: u64 = 2;
+    pub const PREVIEW: u64 = 6;
+}
+
 /// Returns the memory of a job that holds `image` and `bytes_per_pixel` more. That figure is for
 /// 8-bit RGB, and grows with alpha and depth.
 fn with_image(image: &ImageInfo, bytes_per_pixel: u64) -> u64 {
@@ -56,44 +77,59 @@ pub fn pixel_digest(file: &[u8], image: &ImageInfo) -> u64 {
 }
 
 pub fn embed(cover: &ImageInfo, method: Method, secret_bytes: u64, is_encrypted: bool) -> u64 {
-    let bytes_per_pixel = match method {
-        Method::Adaptive => 17,
-        Method::Jpeg if has_coefficients(cover) => 9,
-        _ => 11,
+    let per_pixel = match method {
+        Method::Adaptive => bytes_per_pixel::EMBED_ADAPTIVE,
+        Method::Jpeg if has_coefficients(cover) => bytes_per_pixel::EMBED_COEFFICIENTS,
+        _ => bytes_per_pixel::EMBED,
     };
-    with_image(cover, bytes_per_pixel) + secret_bytes + if is_encrypted { KEY_BYTES } else { 0 }
+    with_image(cover, per_pixel) + secret_bytes + if is_encrypted { KEY_BYTES } else { 0 }
 }
 
 /// Estimates a robust embed, or the test of a cover for one.
 pub fn robust(cover: &ImageInfo) -> u64 {
-    with_image(cover, if has_coefficients(cover) { 5 } else { 9 }) + ROBUST_BYTES
+    let per_pixel = if has_coefficients(cover) {
+        bytes_per_pixel::ROBUST_COEFFICIENTS
+    } else {
+        bytes_per_pixel::ROBUST
+    };
+    with_image(cover, per_pixel) + ROBUST_BYTES
 }
 
 pub fn capacity(cover: &ImageInfo) -> u64 {
-    with_image(cover, if cover.is_jpeg { 0 } else { 11 })
+    with_image(cover, if cover.is_jpeg { 0 } else { bytes_per_pixel::CAPACITY })
 }
 
 pub fn extract(image: &ImageInfo, is_encrypted: bool) -> u64 {
-    let reading = with_image(image, if has_coefficients(image) { 5 } else { 15 });
+    let per_pixel = if has_coefficients(image) {
+        bytes_per_pixel::EXTRACT_COEFFICIENTS
+    } else {
+        bytes_per_pixel::EXTRACT
+    };
+    let reading = with_image(image, per_pixel);
     if is_encrypted {
-        (reading + KEY_BYTES).max(2 * image.pixels + ROBUST_SEARCH_BYTES)
+        (reading + KEY_BYTES).max(bytes_per_pixel::SEARCH * image.pixels + ROBUST_SEARCH_BYTES)
     } else {
         reading
     }
 }
 
 pub fn compare(cover: &ImageInfo, image: &ImageInfo) -> u64 {
-    cover.decoding_bytes + image.decoding_bytes + 4 * image.pixels
+    cover.decoding_bytes + image.decoding_bytes + bytes_per_pixel::COMPARE * image.pixels
 }
 
 /// Estimates [`stegcluster_stego::enlarge`] with these `steps`.
 pub fn enlarge(cover: &ImageInfo, steps: u32) -> u64 {
-    with_image(cover, 8) << steps.div_ceil(STEPS_PER_DOUBLING)
+    with_image(cover, bytes_per_pixel::ENLARGE) << steps.div_ceil(STEPS_PER_DOUBLING)
 }
 
 /// `keeps_jpeg` is true if the copy of a JPEG is a JPEG.
 pub fn mark(image: &ImageInfo, keeps_jpeg: bool) -> u64 {
-    with_image(image, if keeps_jpeg && has_coefficients(image) { 4 } else { 16 })
+    let per_pixel = if keeps_jpeg && has_coefficients(image) {
+        bytes_per_pixel::MARK_COEFFICIENTS
+    } else {
+        bytes_per_pixel::MARK
+    };
+    with_image(image, per_pixel)
         + (CHECK_BYTES_PER_PIXEL * image.pixels).min(CHECK_BYTES_MAX)
         + WATERMARK_BYTES_PER_COLUMN * u64::from(image.width.max(image.height))
 }
@@ -102,17 +138,17 @@ pub fn mark(image: &ImageInfo, keeps_jpeg: bool) -> u64 {
 pub fn trace(image: &ImageInfo, originals: &[ImageInfo]) -> u64 {
     let reading = |image: &ImageInfo| match image.coefficient_bytes {
         Some(coefficients) => coefficients + image.pixels + 3 * image.file_bytes,
-        None => with_image(image, 1),
+        None => with_image(image, bytes_per_pixel::TRACE_READING),
     };
     let reducing = originals.iter().map(|original| reading(original) + 2 * ORIGINAL_BYTES).max();
-    let searching = reading(image).max(2 * image.pixels + SEARCH_BYTES);
+    let searching = reading(image).max(bytes_per_pixel::SEARCH * image.pixels + SEARCH_BYTES);
     let backgrounds: u64 = originals.iter().map(|it| if it.has_alpha { 2 } else { 1 }).sum();
     searching.max(reducing.unwrap_or(0)) + backgrounds * ORIGINAL_BYTES
 }
 
 /// A report decodes its `images` one by one, and keeps a preview of each.
 pub fn report(images: &[ImageInfo]) -> u64 {
-    let previewing = images.iter().map(|image| with_image(image, 6)).max();
+    let previewing = images.iter().map(|image| with_image(image, bytes_per_pixel::PREVIEW)).max();
     previewing.unwrap_or(0) + PREVIEW_BYTES * (images.len() as u64 + 1)
 }
 

@@ -94,14 +94,14 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
 
 /// Acquires a permit for a streaming response. Rejects if too many streams are open.
 pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
-    let acquire = |ClientService { context, client, .. }, requester| {
-        let remote = match requester {
+    let acquire = |ClientService { context, client, .. }, service: Service| {
+        let remote = match service.requester() {
             Requester::Own => None,
             Requester::Visitor { .. } => Some(client.ip()),
         };
         or_reject(context.streams.acquire(remote).map_err(HttpError::TooManyStreams))
     };
-    connection().and(warp::ext::get()).and_then(acquire).boxed()
+    connection().and(service()).and_then(acquire).boxed()
 }
 
 /// Like [`warp::query()`], but the error names the invalid parameter.

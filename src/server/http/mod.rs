@@ -198,8 +198,7 @@ impl ClientService {
         let token = auth::authorize(self, &head)?;
         let clearance = auth::clearance(self, &head);
         let requester = auth::requester(self, &head);
-        head.extensions.insert(self.context.service.for_request(requester.clone(), clearance));
-        head.extensions.insert(requester);
+        head.extensions.insert(self.context.service.for_request(requester, clearance));
         if let Some(name) = token {
             head.extensions.insert(name);
         }

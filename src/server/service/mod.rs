@@ -177,6 +177,11 @@ impl Service {
         Self { inner: Arc::clone(&self.inner), requester, clearance, body: Arc::default() }
     }
 
+    /// Returns who has sent this request.
+    pub fn requester(&self) -> &Requester {
+        &self.requester
+    }
+
     /// Returns how much the response to this request may reveal.
     pub fn clearance(&self) -> Clearance {
         self.clearance

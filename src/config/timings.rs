@@ -119,13 +119,6 @@ impl Timings {
         fsync_exit_ms: 20_000,
     };
 
-    /// Returns an upper bound for the time that the detector needs to suspect a silent leader, in
-    /// milliseconds.
-    pub const fn suspect_after_ms(&self) -> u64 {
-        (self.probe_misses as u64)
-            .saturating_mul(self.probe_interval_ms.saturating_add(self.probe_timeout_ms))
-    }
-
     /// Returns how long a voter may delay its response to a suspicion poll while it probes the
     /// leader, in milliseconds.
     pub const fn evidence_wait_ms(&self) -> u64 {
@@ -146,7 +139,9 @@ mod tests {
     #[test]
     fn presets_leave_time_for_their_elections() {
         for timings in [TimingPreset::Lan, TimingPreset::Wan].map(TimingPreset::timings) {
-            assert!(timings.suspect_after_ms() < timings.election_timeout_min_ms);
+            // The detector must suspect a silent leader before Raft's own timer fires.
+            let probe_ms = timings.probe_interval_ms + timings.probe_timeout_ms;
+            assert!(u64::from(timings.probe_misses) * probe_ms < timings.election_timeout_min_ms);
             // One late heartbeat must not start an election.
             assert!(timings.heartbeat_interval_ms * 3 < timings.election_timeout_min_ms);
             // A polled voter must wait long enough for its own failure detector to fire.

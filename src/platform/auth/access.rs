@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-pub use super::tokens::{Principal, Role, TokensError, hash_token, is_token};
+pub use super::tokens::{Principal, Role, TokensError, is_token};
 
 use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 

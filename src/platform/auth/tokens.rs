@@ -1,5 +1,5 @@
 //! Parses the operator's tokens file. Each line is `ROLE NAME TOKEN`; lines that begin with `#` are
-//! comments. In place of a token, a line may have its hash: see [`hash_token`].
+//! comments. In place of a token, a line may have `sha256:` and the token's SHA-256 in hex.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -128,11 +128,6 @@ impl FromStr for TokenTable {
     }
 }
 
-/// Returns what a tokens file may have in place of `token`: `sha256:` and its SHA-256 in hex.
-pub fn hash_token(token: &str) -> String {
-    format!("{HASH_PREFIX}{}", Digest::sha256(token.as_bytes()))
-}
-
 /// Returns whether `text` is a `b64token` (RFC 6750, section 2.1) that is long enough to be hard to
 /// guess.
 pub fn is_token(text: &str) -> bool {
@@ -147,7 +142,7 @@ mod tests {
     #[test]
     fn hash_admits_its_token_and_is_no_token_itself() {
         let token = "t".repeat(TOKEN_BYTES_MIN);
-        let hash = hash_token(&token);
+        let hash = format!("{HASH_PREFIX}{}", Digest::sha256(token.as_bytes()));
         let table: TokenTable = format!("read anna {hash}").parse().unwrap();
         assert!(table.authenticate(&Digest::sha256(token.as_bytes()).0).is_some());
         assert!(table.authenticate(&Digest::sha256(hash.as_bytes()).0).is_none());

@@ -32,7 +32,7 @@ const LONG_SIDE_MIN: usize = 256;
 /// its minimum.
 const ASPECT_RATIO_MAX: usize = 400;
 /// Mask and strength are computed for at most this many pixels, squared. This bounds their cost.
-pub(crate) const PLANNING_SIDE_MAX: f64 = 1800.0;
+const PLANNING_SIDE_MAX: f64 = 1800.0;
 
 /// Strength of the watermark used for calibration, as PSNR in dB. A higher PSNR is a weaker signal.
 const TRIAL_DB: f64 = 48.0;

@@ -61,22 +61,6 @@ impl Warnings {
         }
     }
 
-    /// Sets a warning about `nodes`, or removes it if there are none. `describe` gets their names
-    /// as a list, such as `n1, n3`.
-    pub fn update_for_nodes(
-        &self,
-        subject: &'static str,
-        nodes: impl IntoIterator<Item = impl ToString>,
-        describe: impl FnOnce(String) -> String,
-    ) {
-        let names: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
-        if names.is_empty() {
-            self.clear(subject);
-        } else {
-            self.set(subject, describe(names.join(", ")));
-        }
-    }
-
     /// Returns true if there is a warning for `subject`.
     pub fn has(&self, subject: &'static str) -> bool {
         self.by_subject.lock().contains_key(subject)
@@ -124,14 +108,5 @@ mod tests {
         assert_eq!(warnings.list(), ["first", "second"]);
         warnings.clear("b");
         assert_eq!(warnings.list(), ["first"]);
-    }
-
-    #[test]
-    fn a_warning_about_nodes_ends_with_the_last_of_them() {
-        let warnings = Warnings::default();
-        warnings.update_for_nodes("down", ["n1", "n3"], |nodes| format!("down: {nodes}"));
-        assert_eq!(warnings.list(), ["down: n1, n3"]);
-        warnings.update_for_nodes("down", [""; 0], |nodes| format!("down: {nodes}"));
-        assert!(warnings.list().is_empty());
     }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
@@ -309,12 +310,17 @@ impl StatusPublisher {
         }
         non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };
-        warnings.update_for_nodes(DIVERGED_WARNING, consensus.diverged_peers(), |peers| {
-            format!(
+        let diverged = consensus.diverged_peers();
+        if diverged.is_empty() {
+            warnings.clear(DIVERGED_WARNING);
+        } else {
+            let peers = diverged.iter().join(", ");
+            let warning = format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all data \
                  directories, and see \"Diverged ledgers\" in operate.md"
-            )
-        });
+            );
+            warnings.set(DIVERGED_WARNING, warning);
+        }
     }
 
     /// Reports a change of a node's health to the log and the events.

@@ -56,7 +56,11 @@ pub struct Network {
 }
 
 impl Network {
-    fn client(&self, target: u64, node: &MemberNode, lane: Lane, appender: Appender) -> RaftClient {
+    fn client(&self, target: u64, node: &MemberNode, appender: Appender) -> RaftClient {
+        let lane = match appender {
+            Appender::Entries(_) => Lane::Raft,
+            Appender::Heartbeats(_) => Lane::Background,
+        };
         self.links.addresses().bind(RaftId(target), &node.name);
         let to = |lane| self.links.to_member(RaftId(target), &node.raft_addr, lane);
         RaftClient {
@@ -79,11 +83,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
         let finder = MatchFinder::new(RaftId(target), self.log.clone(), self.voter_logs.clone());
-        self.client(target, node, Lane::Raft, Appender::Entries(Replicator::new(Some(finder))))
+        self.client(target, node, Appender::Entries(Replicator::new(Some(finder))))
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
-        self.client(target, node, Lane::Background, Appender::Heartbeats(Heartbeats::default()))
+        self.client(target, node, Appender::Heartbeats(Heartbeats::default()))
     }
 }
 

@@ -79,6 +79,23 @@ const SURPLUS_IDLE_MAX: Duration = Duration::from_millis(500);
 /// is enough.
 const RESETS_MAX: usize = 16;
 
+/// How long a link has not been used. A greater value needs a request more urgently, so
+/// `Unconnected` must stay the last variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Idleness {
+    /// The last request began this long ago.
+    Unused(Duration),
+    /// The link has no idle connection, and no request that is younger than `BUSY_MAX`.
+    Unconnected,
+}
+
+impl Idleness {
+    /// Returns true if the link has been unused for `time`, or has no connection.
+    pub fn is_at_least(self, time: Duration) -> bool {
+        self >= Self::Unused(time)
+    }
+}
+
 /// The idle connections of one lane.
 #[derive(Default)]
 struct LanePool {
@@ -320,14 +337,13 @@ impl Link {
         self.links.idle.lock().get(&self.pool_key()).is_some_and(LanePool::is_connected)
     }
 
-    /// Returns the time since the last request on this link, or [`Duration::MAX`] if it has no
-    /// connection, and that request is older than [`BUSY_MAX`].
-    pub fn unused_for(&self) -> Duration {
+    /// Returns how long this link has not been used.
+    pub fn idleness(&self) -> Idleness {
         let idle = self.links.idle.lock();
-        let Some(lane) = idle.get(&self.pool_key()) else { return Duration::MAX };
+        let Some(lane) = idle.get(&self.pool_key()) else { return Idleness::Unconnected };
         match lane.used_at.map(|at| at.elapsed()) {
-            Some(unused) if lane.is_connected() || unused < BUSY_MAX => unused,
-            Some(_) | None => Duration::MAX,
+            Some(unused) if lane.is_connected() || unused < BUSY_MAX => Idleness::Unused(unused),
+            Some(_) | None => Idleness::Unconnected,
         }
     }
 

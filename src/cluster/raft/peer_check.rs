@@ -234,11 +234,7 @@ impl Consensus {
                 peer.reached = Some(clock::now());
                 peer.missing_since = None;
             });
-            let mut reserve = self.lanes_to(member).to_vec();
-            if self.view().leader == Some(member.raft_id) {
-                reserve.push(Lane::Probe);
-            }
-            link.close_surplus(&reserve);
+            link.close_surplus(&self.reserved_lanes(member));
             (link, query) = tokio::select! {
                 // A failover changes the report, and needs the other lanes at the same time.
                 _ = own.changed() => (background.clone(), Query::Status),
@@ -268,10 +264,11 @@ impl Consensus {
                 || matches!(self.ctx.suspicion.liveness(), Liveness::Suspected | Liveness::Dead(_));
             let lanes = if is_electing { &[Lane::Background] } else { self.lanes_to(member) };
             let lanes = lanes.iter().map(|lane| background.on_lane(*lane));
-            let stalest = lanes.max_by_key(Link::unused_for).expect("there is a lane");
-            let unused = stalest.unused_for();
-            if has_news || unused >= LANE_UNUSED_MAX || clock::now() >= idle_until {
-                let link = if unused >= LANE_TURN { stalest } else { background.clone() };
+            let stalest = lanes.max_by_key(Link::idleness).expect("there is a lane");
+            let idleness = stalest.idleness();
+            if has_news || idleness.is_at_least(LANE_UNUSED_MAX) || clock::now() >= idle_until {
+                let link =
+                    if idleness.is_at_least(LANE_TURN) { stalest } else { background.clone() };
                 let wants_status = has_news || statuses.is_outdated(&member.name);
                 return (link, if wants_status { Query::Status } else { Query::Nothing });
             }
@@ -297,6 +294,17 @@ impl Consensus {
         } else {
             &[Lane::Background, Lane::Service, Lane::Raft]
         }
+    }
+
+    /// Returns the lanes that keep an idle connection to `member`. The checks keep those of
+    /// [`Self::lanes_to`] open. Only the detector uses the probe's lane, so that no check can take
+    /// the connection that a probe needs.
+    fn reserved_lanes(&self, member: &Member) -> Vec<Lane> {
+        let mut lanes = self.lanes_to(member).to_vec();
+        if self.view().leader == Some(member.raft_id) {
+            lanes.push(Lane::Probe);
+        }
+        lanes
     }
 
     /// Sends a check to each address at which `member` may be, until it responds at one.

@@ -3,6 +3,10 @@
 use openraft::{Config, SnapshotPolicy};
 use stegcluster_config::{SnapshotConfig, Timings};
 
+/// The least time between a follower's last acknowledgement and its next heartbeat, in percent of
+/// the heartbeat interval. It lies halfway between two heartbeats, so that jitter does not matter.
+const HEARTBEAT_GAP_PERCENT: u64 = 150;
+
 /// Returns the validated openraft configuration.
 ///
 /// # Errors
@@ -17,7 +21,7 @@ pub fn options(
         heartbeat_interval: timings.heartbeat_interval_ms,
         // A follower that has acknowledged the last heartbeat, or entries since, is spared the next
         // one.
-        heartbeat_min_interval: Some(timings.heartbeat_interval_ms * 3 / 2),
+        heartbeat_min_interval: Some(timings.heartbeat_interval_ms * HEARTBEAT_GAP_PERCENT / 100),
         election_timeout_min: timings.election_timeout_min_ms,
         election_timeout_max: timings.election_timeout_max_ms,
         // A returning node that cannot win an election must not raise the term.

@@ -48,6 +48,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 const LANE_TURN: Duration = Duration::from_secs(3);
 /// A lane that was unused for this long makes a check due, before the peer closes its connection.
 const LANE_UNUSED_MAX: Duration = PEER_IDLE_TIMEOUT.saturating_sub(LANE_TURN);
+/// While nobody reads the status, a node looks for news after this many heartbeat intervals.
+const NEWS_INTERVAL_HEARTBEATS: u64 = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the address that a member announces is tried alone. If it works, it is the one to use.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -254,7 +256,8 @@ impl Consensus {
         sent: &Handshake,
     ) -> (Link, Query) {
         let RaftContext { timings, statuses, .. } = &*self.ctx;
-        let interval = Duration::from_millis(timings.heartbeat_interval_ms * 2);
+        let interval =
+            Duration::from_millis(timings.heartbeat_interval_ms * NEWS_INTERVAL_HEARTBEATS);
         let idle_until = clock::now()
             + IDLE_INTERVAL.min(Duration::from_millis(timings.election_timeout_max_ms));
         let mut has_news = false;

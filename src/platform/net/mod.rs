@@ -40,6 +40,10 @@ const RESERVED_EIGHTHS_MAX: u64 = 5;
 /// An idle connection is dead after this many TCP keepalives without a response.
 #[cfg(not(feature = "simulation"))]
 const TCP_KEEPALIVES_MAX: u32 = 4;
+/// When the first TCP keepalive is sent, in percent of the longest silence. It comes late, because a
+/// peer check soon uses each connection that is needed.
+#[cfg(not(feature = "simulation"))]
+const FIRST_KEEPALIVE_PERCENT: u32 = 60;
 
 /// Listens on `addr`. `role` is the port's name for error messages (`client port`, `Raft port`).
 ///
@@ -114,9 +118,7 @@ fn hint(error: &io::Error) -> String {
 /// how long data may stay unacknowledged (RFC 5482).
 #[cfg(not(feature = "simulation"))]
 fn limit_silence(stream: &TcpStream, silence_max: Duration) -> io::Result<()> {
-    // The first keepalive comes late, because a peer check soon uses each connection that is
-    // needed.
-    let idle = silence_max * 3 / 5;
+    let idle = silence_max * FIRST_KEEPALIVE_PERCENT / 100;
     let interval = (silence_max - idle) / TCP_KEEPALIVES_MAX;
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(idle)

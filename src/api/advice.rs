@@ -62,6 +62,11 @@ pub struct NodeRef {
 }
 
 impl NodeRef {
+    /// Returns the node `name`, whose data is in `dir`.
+    pub fn new(name: &NodeName, dir: &Path) -> Self {
+        Self { name: Some(name.clone()), dir: Some(dir.to_owned()) }
+    }
+
     /// Returns the node `name`, wherever its data is.
     pub fn named(name: &NodeName) -> Self {
         Self { name: Some(name.clone()), dir: None }

@@ -59,9 +59,9 @@ impl Package {
             let own = listed.iter().filter(|node| Machine::at(&node.raft_addr) == Machine::This);
             names = own.map(|node| node.name.clone()).collect();
         }
-        let node = |name| NodeRef { dir: Some(with_id(&data_dir, &name)), name: Some(name) };
+        let node = |name: &NodeName| NodeRef::new(name, &with_id(&data_dir, name));
         Some(Self {
-            nodes: names.into_iter().map(node).collect(),
+            nodes: names.iter().map(node).collect(),
             has_list: !listed.is_empty(),
             may_begin_ledger: layer.text("init") == Some("true") && members.is_empty(),
         })

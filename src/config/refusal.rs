@@ -206,7 +206,7 @@ impl Refusal {
                 original.display(),
             )),
             Self::Outdated { id, dir } => {
-                let node = NodeRef { name: Some(id.clone()), dir: Some(dir) };
+                let node = NodeRef::new(&id, &dir);
                 Refused(format!("the data of {id} {OUTDATED}. {}", outdated_advice(node, runner)))
             }
         }

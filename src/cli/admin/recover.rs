@@ -183,7 +183,7 @@ fn report_recovery(recovered: &recover::RecoveryReport, dir: &Path) -> RecoveryR
         backup.escaped(),
         counted(summary.records, "record")
     ));
-    let survivor = NodeRef { name: Some(node.clone()), dir: Some(dir.to_owned()) };
+    let survivor = NodeRef::new(node, dir);
     print_wrapped(&format!("To start {node}, {}.", Step::StartWithoutInvitation(survivor)));
     print_wrapped(&other_nodes_advice());
     let backup = Some(backup.to_string_lossy().into_owned());

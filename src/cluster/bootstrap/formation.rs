@@ -149,10 +149,7 @@ impl Bootstrap {
             if started.elapsed() >= WARN_AFTER {
                 let warning = format!(
                     "this node has not joined yet: {warning}. If that cluster has ended, {}",
-                    Step::SetAside(NodeRef {
-                        name: Some(self.config.id.clone()),
-                        dir: Some(self.config.data_dir.clone())
-                    })
+                    Step::SetAside(NodeRef::new(&self.config.id, &self.config.data_dir))
                 );
                 self.warnings.set(BOOTSTRAP_WARNING, warning);
             }

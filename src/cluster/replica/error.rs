@@ -90,7 +90,7 @@ fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
     let node = NodeRef::in_dir(dir);
     let name = match cause {
         Dismissal::Outdated { name } => {
-            let node = NodeRef { name: Some(name.clone()), ..node };
+            let node = NodeRef::new(name, dir);
             return outdated_advice(node, Runner::current());
         }
         Dismissal::Removed => "",

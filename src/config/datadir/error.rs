@@ -50,7 +50,7 @@ pub enum DataDirError {
     #[error(
         "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
          {owner} is no longer needed, {}",
-        path.display(), Step::SetAside(NodeRef { name: Some(owner.clone()), dir: Some(path.clone()) })
+        path.display(), Step::SetAside(NodeRef::new(owner, path))
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
     #[error(

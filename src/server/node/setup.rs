@@ -98,7 +98,7 @@ pub fn nat_warning() -> String {
 
 /// Returns the warning of a single node that nodes of another cluster keep calling.
 pub fn second_ledger_warning(config: &ServeConfig, caller: IpAddr) -> String {
-    let node = NodeRef { name: Some(config.id.clone()), dir: Some(config.data_dir.clone()) };
+    let node = NodeRef::new(&config.id, &config.data_dir);
     format!(
         "a node with another cluster or another secret keeps calling this single node, from {caller}. \
          That is harmless if the caller has a wrong address or a mistyped secret, or if you have \
@@ -131,7 +131,7 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
             "the data directory {} belongs to another cluster, whose nodes all ran on this machine; \
              {}",
             data_dir.display(),
-            leftover_advice(NodeRef { name: Some(own.id.clone()), dir: Some(data_dir.to_owned()) })
+            leftover_advice(NodeRef::new(&own.id, data_dir))
         ));
     }
     if seen.is_behind_wsl {

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use crate::ident::NodeName;
 use crate::shell_word;
@@ -25,7 +25,9 @@ fn variables_file(name: &str) -> String {
     format!("/etc/stegcluster/{name}.env")
 }
 
-static RUNNER: OnceLock<Runner> = OnceLock::new();
+type LazyRunner = LazyLock<Runner, Box<dyn FnOnce() -> Runner + Send>>;
+
+static RUNNER: OnceLock<LazyRunner> = OnceLock::new();
 
 /// What starts and stops a node. Nobody can know that of another machine, so advice assumes that
 /// all nodes run like the one on this machine.
@@ -43,12 +45,18 @@ pub enum Runner {
 impl Runner {
     /// Makes all later messages of this process fit this runner. Only the first call counts.
     pub fn adopt(self) {
-        RUNNER.get_or_init(|| self);
+        Self::adopt_lazily(move || self);
+    }
+
+    /// Like [`Self::adopt`], but calls `find` only when the first message needs the runner. `find`
+    /// must not display a [`Step`], because that would wait for `find` itself.
+    pub fn adopt_lazily(find: impl FnOnce() -> Self + Send + 'static) {
+        RUNNER.get_or_init(|| LazyRunner::new(Box::new(find)));
     }
 
     /// Returns the runner that this process has adopted.
     pub fn current() -> Self {
-        RUNNER.get().copied().unwrap_or_default()
+        RUNNER.get().map(|runner| **runner).unwrap_or_default()
     }
 }
 

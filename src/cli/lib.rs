@@ -30,6 +30,7 @@ use clap::parser::ValueSource;
 use clap::{
     Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
+use stegcluster_api::advice::Runner;
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
@@ -228,7 +229,7 @@ impl Command {
         if matches!(self, Self::Serve(_)) {
             return self.dispatch();
         }
-        stegcluster_config::runner_of_this_machine().adopt();
+        Runner::adopt_lazily(stegcluster_config::runner_of_this_machine);
         interrupt::install()?;
         let is_drill = matches!(self, Self::FailoverDrill(_));
         Ok(match self.dispatch() {

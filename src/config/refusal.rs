@@ -90,11 +90,15 @@ impl WayBack {
             Self::LeaveOutSudo(None) => {
                 "Leave out sudo, which hides the nodes in your own home directory".to_owned()
             }
-            Self::LeaveOutSudo(Some(package)) => format!(
-                "{}. For a node in your own home directory, leave out sudo",
-                Self::StartService(package.clone()).describe(runner)
-            ),
+            Self::LeaveOutSudo(Some(package)) => {
+                Self::with_sudo_hint(&Self::StartService(package.clone()).describe(runner))
+            }
         }
+    }
+
+    /// Adds to `advice` about the package's node that sudo hides the user's own nodes.
+    pub fn with_sudo_hint(advice: &str) -> String {
+        format!("{advice}. For a node in your own home directory, leave out sudo")
     }
 }
 

@@ -51,11 +51,16 @@ struct StartOverReport {
 /// Returns the sentences that say how to do `step` for each node of the installed package, or `None`
 /// if there is no package.
 pub(super) fn package_advice(step: impl Fn(NodeRef) -> Step) -> Option<String> {
+    Some(advice_for(&Package::find()?, step))
+}
+
+/// Returns the sentences that say how to do `step` for each node of `package`.
+fn advice_for(package: &Package, step: impl Fn(NodeRef) -> Step) -> String {
     let describe = |node: NodeRef| {
         let name = node.name().to_owned();
         format!("For the package's node {name}, {}", step(node).describe(Runner::Systemd))
     };
-    Some(Package::find()?.nodes_or_unknown().into_iter().map(describe).join(". "))
+    package.nodes_or_unknown().into_iter().map(describe).join(". ")
 }
 
 /// Sets the data aside, and says where it is.
@@ -115,11 +120,13 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
             dir.escaped()
         ));
     }
-    let mut services = Package::find().into_iter().flat_map(|package| package.nodes);
-    let is_service_left =
-        services.any(|node| node.dir.is_some_and(|dir| inspect(&dir).has_member()));
-    if is_service_left {
-        let advice = package_advice(Step::SetAside).unwrap_or_default();
+    // Look at the package's nodes and the user's nodes as they are now, after the renaming.
+    let has_member =
+        |node: &NodeRef| node.dir.as_ref().is_some_and(|dir| inspect(dir).has_member());
+    if let Some(package) = Package::find()
+        && package.nodes.iter().any(has_member)
+    {
+        let advice = advice_for(&package, Step::SetAside);
         output::print(&format!("The package's data stays as it is. {advice}.\n"));
     } else if UserNodes::find(user).members().is_empty() {
         output::print("This machine can now begin a new ledger, or join a cluster.\n");
@@ -160,9 +167,7 @@ fn no_node_advice(named: Option<&Path>, user: &UserDirs) -> String {
     };
     let is_hidden_by_sudo = user.is_sudo && named.is_none();
     let advice = match package_advice(Step::SetAside) {
-        Some(advice) if is_hidden_by_sudo => {
-            format!("{advice}. For a node in your own home directory, leave out sudo")
-        }
+        Some(advice) if is_hidden_by_sudo => WayBack::with_sudo_hint(&advice),
         Some(advice) => advice,
         None if is_hidden_by_sudo => WayBack::LeaveOutSudo(None).describe(Runner::Terminal),
         None if named.is_some() => return fact,

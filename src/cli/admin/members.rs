@@ -18,7 +18,7 @@ use stegcluster_api::shell_word;
 use stegcluster_cluster::membership::MembersError;
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_config::join::join_value;
-use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
+use stegcluster_config::nodes::{Contact, PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
 use stegcluster_config::resolve::CLUSTER_DEFAULT;
 use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server};
 use stegcluster_ops::discovery::Cluster;
@@ -343,13 +343,15 @@ impl MemberChange {
             let response = self.client.invite(&request)?;
             let invitation = response.invitation.context("the response has no invitation")?;
             let join = response.join.context("the response has no addresses")?;
-            let command =
-                join_command(&node, &join, &invitation, program.as_ref(), has_tls, &status)
-                    .with_context(|| format!("{} sent an invalid invitation", response.node))?;
-            // Repeat only what the server's texts mean, and nothing else that they may hold.
-            let join = join_value(parse_contacts(&join).map_err(anyhow::Error::msg)?);
-            let invitation = invitation.parse::<Invitation>().map_err(anyhow::Error::msg)?;
-            let as_service = Step::JoinAsService(node.clone(), join, invitation.to_string());
+            let invalid = || format!("{} sent an invalid invitation", response.node);
+            let ticket = JoinTicket::parse(&join, &invitation).with_context(invalid)?;
+            let command = join_command(&node, &ticket, program.as_ref(), has_tls, &status)
+                .with_context(invalid)?;
+            let as_service = Step::JoinAsService(
+                node.clone(),
+                ticket.join_value(),
+                ticket.invitation.to_string(),
+            );
             invitations.push(InvitedNode { node, command, as_service });
         }
         Ok(invitations)
@@ -580,21 +582,37 @@ fn start_advice(new: &NewNode, status: &ClusterStatus, secret: &str) -> String {
     )
 }
 
-/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server.
-/// With a `program`, the command first installs it.
+/// What a server has sent for a new node. A command repeats only these parsed values, and nothing
+/// else that the server's texts may hold.
+struct JoinTicket {
+    contacts: Vec<Contact>,
+    invitation: Invitation,
+}
+
+impl JoinTicket {
+    fn parse(join: &str, invitation: &str) -> Result<Self> {
+        Ok(Self {
+            contacts: parse_contacts(join).ok().context("its addresses are malformed")?,
+            invitation: invitation.parse().ok().context("its key is malformed")?,
+        })
+    }
+
+    /// Returns the value for `--join`.
+    fn join_value(&self) -> String {
+        join_value(self.contacts.iter().cloned())
+    }
+}
+
+/// Returns the command with which `node` joins. With a `program`, the command first installs it.
 fn join_command(
     node: &NodeName,
-    join: &str,
-    invitation: &str,
+    ticket: &JoinTicket,
     program: Option<&Program>,
     has_tls: bool,
     status: &ClusterStatus,
 ) -> Result<String> {
-    let contacts = parse_contacts(join);
-    let contacts = contacts.ok().context("its addresses are malformed")?;
-    let join = join_value(contacts.clone());
-    let invitation = invitation.parse::<Invitation>().ok().context("its key is malformed")?;
-    let invitation = invitation.to_string();
+    let join = ticket.join_value();
+    let invitation = ticket.invitation.to_string();
     let listen = find_node(status, node).map(listen_flags).unwrap_or_default();
     let mut flags = vec!["--join", &join, "--id", node.as_str()];
     flags.extend(listen.iter().map(String::as_str));
@@ -602,7 +620,7 @@ fn join_command(
     let serve = serve_line(&flags, status);
     match program {
         Some(program) => {
-            Ok(format!("{} {serve}", install_line::prefix(program, &contacts, has_tls)?))
+            Ok(format!("{} {serve}", install_line::prefix(program, &ticket.contacts, has_tls)?))
         }
         None => Ok(serve),
     }
@@ -678,8 +696,15 @@ mod tests {
     #[test]
     fn invitation_from_a_server_is_checked() {
         let status = ClusterStatus { cluster_name: "a'$(x)".into(), ..ClusterStatus::default() };
-        let command =
-            |join, key| join_command(&"n2".parse().unwrap(), join, key, None, false, &status);
+        let command = |join, key| {
+            join_command(
+                &"n2".parse().unwrap(),
+                &JoinTicket::parse(join, key)?,
+                None,
+                false,
+                &status,
+            )
+        };
         let key = &"0a".repeat(24);
         let expected = format!(
             r"stegcluster serve --join 10.0.0.1,::1 --id n2 --invitation {key} --set 'cluster=a'\''$(x)'"

@@ -291,11 +291,10 @@ impl MemberChange {
         Ok(())
     }
 
-    /// Checks that a node on `machine` could reach the cluster, and says what else it needs. Returns
-    /// the status of the first server.
-    fn prepare_admission(&self, machine: NewMachine) -> Result<ClusterStatus> {
+    /// Checks that a node on `machine` could reach the cluster, and says what else it needs. `status`
+    /// is that of the first server.
+    fn prepare_admission(&self, machine: NewMachine, status: &ClusterStatus) -> Result<()> {
         let server = self.client.servers().nth(0);
-        let status = self.client.status(server, STATUS_TIMEOUT)?;
         let contact = status.own().context("the node's status does not list that node")?;
         if is_loopback(contact) && machine != NewMachine::This {
             let problem = format!(
@@ -321,7 +320,7 @@ impl MemberChange {
                  add --tls-dir DIR to its line",
             );
         }
-        Ok(status)
+        Ok(())
     }
 
     fn invite(
@@ -331,8 +330,10 @@ impl MemberChange {
         install: bool,
     ) -> Result<Vec<InvitedNode>> {
         let machine = if names.is_empty() { NewMachine::Other } else { NewMachine::Unknown };
-        let status = self.prepare_admission(machine)?;
-        let has_tls = self.client.servers().nth(0).has_tls();
+        let server = self.client.servers().nth(0);
+        let status = self.client.status(server, STATUS_TIMEOUT)?;
+        self.prepare_admission(machine, &status)?;
+        let has_tls = server.has_tls();
         let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
         let program = if install { Some(Program::own()?) } else { None };
@@ -375,7 +376,12 @@ impl MemberChange {
     fn add(&self, new: &NewNode) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
-        let status = self.status()?;
+        let mut responses = self.client.statuses(STATUS_TIMEOUT);
+        let best = health::most_current(responses.iter().flatten()).cloned();
+        let first = responses.swap_remove(0);
+        let Some(status) = best else {
+            return Err(first.err().unwrap_or(ClientError::Stopped).into());
+        };
         if let Some(node) = find_node(&status, name)
             && has_joined(&status, node)
         {
@@ -388,7 +394,8 @@ impl MemberChange {
             return self.log_result(&describe_member(node));
         }
         let is_here = is_loopback_host(&split_addr(server.address()).0);
-        self.prepare_admission(if is_here { NewMachine::This } else { NewMachine::Other })?;
+        let machine = if is_here { NewMachine::This } else { NewMachine::Other };
+        self.prepare_admission(machine, &first?)?;
         let secret = self.secret_place();
         self.submit(MembersAction::Add, name)?;
         let mut last_line = String::new();

@@ -2,8 +2,10 @@
 //! [`run`].
 //!
 //! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the
-//! copies that are missing, and lists them in a `manifest`.
+//! copies that are missing, and lists them in a `manifest`. `existing` decides what happens if a
+//! file already has a copy's path.
 
+mod existing;
 mod manifest;
 mod plan;
 
@@ -11,7 +13,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
@@ -19,11 +21,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::ident::{ClusterUuid, RecordId, counted};
+use stegcluster_api::ident::{ClusterUuid, counted};
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
-use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
+use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
@@ -32,6 +34,7 @@ use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
 
+use self::existing::{Conflict, Existing, Verdict, WantedCopy};
 use self::manifest::Manifest;
 use self::plan::{CopyPath, Delivery, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
@@ -140,11 +143,10 @@ enum CopyOutcome {
     Written(Box<MarkResponse>),
     /// An earlier run has made it.
     Kept(Box<RecordView>),
-    /// Its path is taken or unusable. The image's other copies are made all the same.
-    Blocked {
-        error: anyhow::Error,
-        occupant: Occupant,
-    },
+    /// Another file has its path. The image's other copies are made all the same.
+    Blocked(Conflict),
+    /// Its path is unusable. This does not stop the other copies either.
+    Unwritable(anyhow::Error),
 }
 
 impl CopyOutcome {
@@ -153,19 +155,18 @@ impl CopyOutcome {
         match self {
             Self::Written(response) => Some(&response.record.record),
             Self::Kept(view) => Some(&view.record),
-            Self::Blocked { .. } => None,
+            Self::Blocked(_) | Self::Unwritable(_) => None,
         }
     }
-}
 
-/// The file that has a copy's path.
-enum Occupant {
-    /// A marked copy with this record.
-    Copy(RecordId),
-    /// The unmarked image itself.
-    Original,
-    /// Anything else. It may be the right copy, with new metadata.
-    Unknown,
+    /// Explains why `path` does not have the copy for `to`, unless it does.
+    fn problem(&self, path: &Path, to: &Recipient) -> Option<String> {
+        match self {
+            Self::Written(_) | Self::Kept(_) => None,
+            Self::Blocked(conflict) => Some(conflict.describe(path, to)),
+            Self::Unwritable(error) => Some(format!("{error:#}")),
+        }
+    }
 }
 
 /// The state of one run of the command, which all jobs share.
@@ -321,11 +322,9 @@ impl Marker<'_> {
         {
             manifest.lock().update(|manifest| self.list_copies(manifest, &targets, &outcomes))?;
         }
-        let errors = outcomes.iter().filter_map(|outcome| match outcome {
-            CopyOutcome::Blocked { error, .. } => Some(format!("{error:#}")),
-            CopyOutcome::Written(_) | CopyOutcome::Kept(_) => None,
-        });
-        let mut errors = errors.collect_vec();
+        let mut errors = itertools::izip!(self.delivery.recipients, &targets, &outcomes)
+            .filter_map(|(to, target, outcome)| outcome.problem(&target.path, &to.name))
+            .collect_vec();
         if let Err(error) = result {
             errors.push(self.no_copy_from(outcomes.len()));
             return Err(error.context(errors.join("\n  ")));
@@ -350,49 +349,37 @@ impl Marker<'_> {
         to: &Recipient,
         target: &CopyPath,
     ) -> Result<CopyOutcome> {
-        let CopyPath { path, is_input } = target;
-        let exists = !is_stdio(path) && path.is_file();
-        let blocked = |occupant, error| Ok(CopyOutcome::Blocked { error, occupant });
-        if exists && (*is_input || !self.args.force) {
-            let name = path.escaped();
-            let sha256 = Digest::sha256(&read(path, DECODE_BYTES_MAX)?);
-            match self.record_of_copy(sha256)? {
-                Some(_) if self.args.force => {}
-                Some(view) => {
-                    return match self.check_existing(source, to, path, &view.record) {
-                        Ok(()) => Ok(CopyOutcome::Kept(Box::new(view))),
-                        Err(error) => blocked(Occupant::Copy(view.record.id), error),
-                    };
-                }
-                None if sha256 == source.sha256 && !is_input => {
-                    let error = anyhow!(
-                        "{name} exists already, and is the unmarked original; do not send it to {to}; \
-                         --force overwrites it"
-                    );
-                    return blocked(Occupant::Original, error);
-                }
-                None if *is_input => {
-                    let error = anyhow!(
-                        "the copy for {to} would overwrite {name}, which is no copy in this ledger; \
-                         rename that file"
-                    );
-                    return blocked(Occupant::Unknown, error);
-                }
-                None => {
-                    let error = anyhow!(
-                        "{name} exists already, but this ledger has no record of it: it was edited, is no \
-                         copy, or belongs to another ledger. Trace it before you send it to {to}, or \
-                         overwrite it with --force"
-                    );
-                    return blocked(Occupant::Unknown, error);
-                }
-            }
+        let MarkArgs { format, background, metadata, force, .. } = *self.args;
+        let wanted = WantedCopy { recipient: to, format, background, metadata };
+        let verdict = if existing::overwrites_anything(target, force) {
+            Verdict::Write
+        } else {
+            existing::judge(self.inspect(source, target)?, &wanted, force)
+        };
+        match verdict {
+            Verdict::Keep(view) => Ok(CopyOutcome::Kept(view)),
+            Verdict::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
+            // Open the file first, so that the ledger records no copy that cannot be written.
+            Verdict::Write => match Destination::open(&target.path, force) {
+                Ok(destination) => self.write_copy(source, to, &destination),
+                Err(error) => Ok(CopyOutcome::Unwritable(error)),
+            },
         }
-        // Fail before the ledger records a copy that cannot be written.
-        match Destination::open(path, self.args.force) {
-            Ok(destination) => self.write_copy(source, to, &destination),
-            Err(error) => blocked(Occupant::Unknown, error),
+    }
+
+    /// Reads the file at `target`, and looks it up in the ledger.
+    fn inspect(&self, source: &Source, target: &CopyPath) -> Result<Existing> {
+        if is_stdio(&target.path) || !target.path.is_file() {
+            return Ok(Existing::Nothing);
         }
+        let sha256 = Digest::sha256(&read(&target.path, DECODE_BYTES_MAX)?);
+        Ok(match self.record_of_copy(sha256)?.map(Box::new) {
+            Some(view) if source.is_original_of(&view.record) => Existing::CopyOfThisImage(view),
+            Some(view) => Existing::CopyOfOtherImage(view),
+            None if target.is_input => Existing::Input,
+            None if sha256 == source.sha256 => Existing::Original,
+            None => Existing::Unknown,
+        })
     }
 
     /// Returns the record of the file with this digest, if it is a watermarked copy.
@@ -404,37 +391,6 @@ impl Marker<'_> {
         let page = self.client.records(&filter, None, RECORDS_PAGE, consistency)?.value;
         let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
         Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
-    }
-
-    /// Fails unless `record`, which is that of the file at `path`, shows the wanted copy. One that
-    /// was made with other options may have a GPS position, for example.
-    fn check_existing(
-        &self,
-        source: &Source,
-        to: &Recipient,
-        path: &Path,
-        record: &Record,
-    ) -> Result<()> {
-        let MarkArgs { format, background, metadata, .. } = *self.args;
-        let keep_metadata = metadata.and_then(Metadata::to_keep);
-        let wanted = MarkOptions { format, background, keep_metadata };
-        let mark = record.mark.as_ref().context("the record is not that of a copy")?;
-        let reason = match mark.options {
-            _ if mark.recipient.as_ref() != Some(to) => {
-                format!("and is a copy for {}; do not send it to {to}", mark.display_recipient())
-            }
-            _ if !source.is_original_of(record) => {
-                "and is a copy of another image, or the image was edited since".to_owned()
-            }
-            Some(options) if options != wanted => {
-                format!("from other options ({})", output::mark_flags(options))
-            }
-            None if matches!(metadata, Some(Metadata::NoLocation | Metadata::None)) => {
-                "and its record is too old to show which metadata it has".to_owned()
-            }
-            Some(_) | None => return Ok(()),
-        };
-        bail!("{} exists already, {reason}; --force overwrites it", path.escaped())
     }
 
     /// Requests a copy, and writes it to `destination`.
@@ -486,11 +442,14 @@ impl Marker<'_> {
                 CopyOutcome::Written(new) => manifest.insert(to, path, &new.record.record.id),
                 CopyOutcome::Kept(view) => manifest.insert(to, path, &view.record.id),
                 // A mail merge must send neither somebody else's copy nor the original.
-                CopyOutcome::Blocked { occupant, .. } => match occupant {
-                    Occupant::Copy(id) => manifest.remove_if_swapped(path, Some(id)),
-                    Occupant::Original => manifest.remove_if_swapped(path, None),
-                    Occupant::Unknown => {}
+                CopyOutcome::Blocked(conflict) => match conflict {
+                    Conflict::WrongCopy { record, .. } => {
+                        manifest.remove_if_swapped(path, Some(record))
+                    }
+                    Conflict::Original => manifest.remove_if_swapped(path, None),
+                    Conflict::Input | Conflict::Unknown => {}
                 },
+                CopyOutcome::Unwritable(_) => {}
             }
         }
     }
@@ -516,7 +475,7 @@ impl Marker<'_> {
                     let fields = ExistingOutput { record, existed: true };
                     output::json_line(Some(source.path), Some(path), &fields)?
                 }
-                CopyOutcome::Blocked { .. } => continue,
+                CopyOutcome::Blocked(_) | CopyOutcome::Unwritable(_) => continue,
             };
             if self.args.json {
                 messages.print(line);

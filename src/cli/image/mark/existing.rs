@@ -1,0 +1,245 @@
+//! Decides what `mark` does if a file already has the path of a copy. Does no I/O.
+
+use std::path::Path;
+
+use stegcluster_api::codec::RecordView;
+use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::{MarkOptions, Recipient, Watermark};
+use stegcluster_types::{Background, CopyFormat, Metadata};
+
+use super::plan::CopyPath;
+use crate::files::EscapedPath as _;
+use crate::output;
+
+/// The copy that the user asks for.
+pub struct WantedCopy<'a> {
+    pub recipient: &'a Recipient,
+    pub format: CopyFormat,
+    pub background: Option<Background>,
+    pub metadata: Option<Metadata>,
+}
+
+/// What the path of a copy holds before the copy is made.
+pub enum Existing {
+    /// No regular file.
+    Nothing,
+    /// A recorded copy of the image that is being marked.
+    CopyOfThisImage(Box<RecordView>),
+    CopyOfOtherImage(Box<RecordView>),
+    /// One of the images to mark, which is no recorded copy.
+    Input,
+    /// An unmarked duplicate of the image that is being marked.
+    Original,
+    /// Anything else. It may be the right copy, with new metadata.
+    Unknown,
+}
+
+/// What to do about one copy.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// An earlier run has made the wanted copy, which has this record.
+    Keep(Box<RecordView>),
+    Write,
+    Block(Conflict),
+}
+
+/// Why the existing file can neither count as the copy nor be overwritten.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Conflict {
+    WrongCopy { record: RecordId, difference: Difference },
+    Input,
+    Original,
+    Unknown,
+}
+
+/// How a recorded copy differs from the wanted one.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Difference {
+    Recipient {
+        name: String,
+    },
+    Image,
+    /// It was made with these options, so it may have a GPS position, for example.
+    Options(MarkOptions),
+    /// The user wants metadata removed, and the record is too old to have options.
+    UnknownMetadata,
+}
+
+/// Returns true if [`judge`] would let any file at `target` be overwritten. The caller then need
+/// neither read that file nor look it up.
+pub fn overwrites_anything(target: &CopyPath, force: bool) -> bool {
+    force && !target.is_input
+}
+
+/// Decides whether the `existing` file is kept as the `wanted` copy, is overwritten, or blocks it.
+pub fn judge(existing: Existing, wanted: &WantedCopy, force: bool) -> Verdict {
+    match existing {
+        Existing::Nothing => Verdict::Write,
+        // Not even --force may destroy an image that the user wants marked.
+        Existing::Input => Verdict::Block(Conflict::Input),
+        _ if force => Verdict::Write,
+        Existing::Original => Verdict::Block(Conflict::Original),
+        Existing::Unknown => Verdict::Block(Conflict::Unknown),
+        Existing::CopyOfOtherImage(view) => {
+            let difference = compare_recipient(&view, wanted).unwrap_or(Difference::Image);
+            Verdict::Block(Conflict::WrongCopy { record: view.record.id, difference })
+        }
+        Existing::CopyOfThisImage(view) => {
+            match compare_recipient(&view, wanted).or_else(|| compare_options(&view, wanted)) {
+                Some(difference) => {
+                    Verdict::Block(Conflict::WrongCopy { record: view.record.id, difference })
+                }
+                None => Verdict::Keep(view),
+            }
+        }
+    }
+}
+
+fn compare_recipient(copy: &RecordView, wanted: &WantedCopy) -> Option<Difference> {
+    let mark = watermark(copy);
+    if mark.recipient.as_ref() == Some(wanted.recipient) {
+        return None;
+    }
+    Some(Difference::Recipient { name: mark.display_recipient().to_owned() })
+}
+
+fn compare_options(copy: &RecordView, wanted: &WantedCopy) -> Option<Difference> {
+    let WantedCopy { format, background, metadata, .. } = *wanted;
+    let keep_metadata = metadata.and_then(Metadata::to_keep);
+    let wanted_options = MarkOptions { format, background, keep_metadata };
+    let removes_metadata = matches!(metadata, Some(Metadata::NoLocation | Metadata::None));
+    match watermark(copy).options {
+        Some(options) if options != wanted_options => Some(Difference::Options(options)),
+        None if removes_metadata => Some(Difference::UnknownMetadata),
+        Some(_) | None => None,
+    }
+}
+
+fn watermark(copy: &RecordView) -> &Watermark {
+    copy.record.mark.as_ref().expect("the record of a copy has a watermark")
+}
+
+impl Conflict {
+    /// Explains why the copy for `to` was not written to `path`.
+    pub fn describe(&self, path: &Path, to: &Recipient) -> String {
+        let name = path.escaped();
+        match self {
+            Self::WrongCopy { difference, .. } => {
+                format!("{name} exists already, {}; --force overwrites it", difference.describe(to))
+            }
+            Self::Input => format!(
+                "the copy for {to} would overwrite {name}, which is no copy in this ledger; \
+                 rename that file"
+            ),
+            Self::Original => format!(
+                "{name} exists already, and is the unmarked original; do not send it to {to}; \
+                 --force overwrites it"
+            ),
+            Self::Unknown => format!(
+                "{name} exists already, but this ledger has no record of it: it was edited, is no \
+                 copy, or belongs to another ledger. Trace it before you send it to {to}, or \
+                 overwrite it with --force"
+            ),
+        }
+    }
+}
+
+impl Difference {
+    fn describe(&self, to: &Recipient) -> String {
+        match self {
+            Self::Recipient { name } => format!("and is a copy for {name}; do not send it to {to}"),
+            Self::Image => {
+                "and is a copy of another image, or the image was edited since".to_owned()
+            }
+            Self::Options(options) => {
+                format!("from other options ({})", output::mark_flags(*options))
+            }
+            Self::UnknownMetadata => {
+                "and its record is too old to show which metadata it has".to_owned()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::records::mark_record;
+
+    use super::*;
+
+    const DEFAULTS: MarkOptions =
+        MarkOptions { format: CopyFormat::Auto, background: None, keep_metadata: None };
+
+    fn copy(recipient: &str, options: Option<MarkOptions>) -> Box<RecordView> {
+        let mut record = mark_record("r1", recipient);
+        record.mark.as_mut().unwrap().options = options;
+        Box::new(record.into())
+    }
+
+    fn judge_for_anna(existing: Existing, metadata: Option<Metadata>, force: bool) -> Verdict {
+        let recipient = &"anna".parse().unwrap();
+        let wanted = WantedCopy { recipient, format: CopyFormat::Auto, background: None, metadata };
+        judge(existing, &wanted, force)
+    }
+
+    fn wrong_copy(difference: Difference) -> Verdict {
+        Verdict::Block(Conflict::WrongCopy { record: "r1".parse().unwrap(), difference })
+    }
+
+    #[test]
+    fn only_the_wanted_copy_is_kept_and_no_file_is_overwritten() {
+        let for_anna = copy("anna", Some(DEFAULTS));
+        let for_bob = copy("bob", Some(DEFAULTS));
+        let is_for_bob = || wrong_copy(Difference::Recipient { name: "bob".to_owned() });
+        for (existing, verdict) in [
+            (Existing::Nothing, Verdict::Write),
+            (Existing::CopyOfThisImage(for_anna.clone()), Verdict::Keep(for_anna.clone())),
+            (Existing::CopyOfOtherImage(for_anna), wrong_copy(Difference::Image)),
+            (Existing::CopyOfThisImage(for_bob.clone()), is_for_bob()),
+            (Existing::CopyOfOtherImage(for_bob), is_for_bob()),
+            (Existing::Input, Verdict::Block(Conflict::Input)),
+            (Existing::Original, Verdict::Block(Conflict::Original)),
+            (Existing::Unknown, Verdict::Block(Conflict::Unknown)),
+        ] {
+            assert_eq!(judge_for_anna(existing, None, false), verdict);
+        }
+    }
+
+    #[test]
+    fn force_overwrites_everything_but_an_input() {
+        for existing in [
+            Existing::Nothing,
+            Existing::CopyOfThisImage(copy("anna", Some(DEFAULTS))),
+            Existing::CopyOfOtherImage(copy("bob", None)),
+            Existing::Original,
+            Existing::Unknown,
+        ] {
+            assert_eq!(judge_for_anna(existing, None, true), Verdict::Write);
+        }
+        assert_eq!(judge_for_anna(Existing::Input, None, true), Verdict::Block(Conflict::Input));
+
+        let target = |is_input| CopyPath { path: "a.jpg".into(), is_input };
+        assert!(overwrites_anything(&target(false), true));
+        assert!(!overwrites_anything(&target(true), true));
+        assert!(!overwrites_anything(&target(false), false));
+    }
+
+    #[test]
+    fn copy_that_may_have_unwanted_metadata_is_not_kept() {
+        let with_position = MarkOptions { keep_metadata: Some(true), ..DEFAULTS };
+        for (recorded, metadata, difference) in [
+            (Some(with_position), None, Some(Difference::Options(with_position))),
+            (Some(with_position), Some(Metadata::All), None),
+            (Some(DEFAULTS), Some(Metadata::NoLocation), None),
+            (Some(DEFAULTS), Some(Metadata::None), Some(Difference::Options(DEFAULTS))),
+            (None, None, None),
+            (None, Some(Metadata::All), None),
+            (None, Some(Metadata::NoLocation), Some(Difference::UnknownMetadata)),
+            (None, Some(Metadata::None), Some(Difference::UnknownMetadata)),
+        ] {
+            let view = copy("anna", recorded);
+            let verdict = judge_for_anna(Existing::CopyOfThisImage(view.clone()), metadata, false);
+            assert_eq!(verdict, difference.map_or(Verdict::Keep(view), wrong_copy));
+        }
+    }
+}

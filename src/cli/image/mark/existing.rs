@@ -218,7 +218,8 @@ mod tests {
         }
         assert_eq!(judge_for_anna(Existing::Input, None, true), Verdict::Block(Conflict::Input));
 
-        let target = |is_input| CopyPath { path: "a.jpg".into(), is_input };
+        let target =
+            |is_input| CopyPath { path: "a.jpg".into(), media_type: "image/jpeg", is_input };
         assert!(overwrites_anything(&target(false), true));
         assert!(!overwrites_anything(&target(true), true));
         assert!(!overwrites_anything(&target(false), false));

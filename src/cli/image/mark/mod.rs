@@ -36,7 +36,7 @@ use stegcluster_watermark::CopyOptions;
 
 use self::existing::{Conflict, Existing, Verdict, WantedCopy};
 use self::manifest::Manifest;
-use self::plan::{CopyPath, Delivery, ImagePlan, Layout};
+use self::plan::{CopyPath, Delivery, ImageContent, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
@@ -132,8 +132,6 @@ struct Source<'a> {
     sha256: Digest,
     /// This is computed only if a copy was made from a file with another SHA-256.
     pixel_digest: OnceCell<Option<Digest>>,
-    /// The media type that its copies get.
-    media_type: &'static str,
     /// Sends the requests for all copies to one node, which then prepares the image only once.
     session: Client,
 }
@@ -294,18 +292,17 @@ fn open_manifests(
 impl Marker<'_> {
     /// Makes the missing copies of one image. Lists those that exist, also after an error.
     fn mark(&self, path: &Path, plan: ImagePlan, messages: &mut Messages) -> Result<Processed<()>> {
-        let ImagePlan { root, media_type, piped, may_be_copy, targets } = plan;
-        let bytes = match piped {
-            Some(bytes) => bytes,
-            None => files::read_image(path, FILES_BYTES_MAX)?,
+        let ImagePlan { root, content, may_be_copy, targets } = plan;
+        let bytes = match content {
+            ImageContent::Piped(bytes) => bytes,
+            ImageContent::OnDisk => files::read_image(path, FILES_BYTES_MAX)?,
         };
         let sha256 = Digest::sha256(&bytes);
         if may_be_copy && self.record_of_copy(sha256)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
         }
         let session = self.client.session();
-        let source =
-            Source { path, bytes, sha256, pixel_digest: OnceCell::new(), media_type, session };
+        let source = Source { path, bytes, sha256, pixel_digest: OnceCell::new(), session };
         let mut outcomes = Vec::new();
         let result = self.delivery.recipients.iter().zip(&targets).try_for_each(|(to, target)| {
             outcomes.push(self.provide_copy(&source, &to.name, target)?);
@@ -361,7 +358,7 @@ impl Marker<'_> {
             Verdict::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
             // Open the file first, so that the ledger records no copy that cannot be written.
             Verdict::Write => match Destination::open(&target.path, force) {
-                Ok(destination) => self.write_copy(source, to, &destination),
+                Ok(destination) => self.write_copy(source, to, target, &destination),
                 Err(error) => Ok(CopyOutcome::Unwritable(error)),
             },
         }
@@ -393,11 +390,12 @@ impl Marker<'_> {
         Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
     }
 
-    /// Requests a copy, and writes it to `destination`.
+    /// Requests a copy, and writes it to `destination`, which is the opened `target`.
     fn write_copy(
         &self,
         source: &Source,
         recipient: &Recipient,
+        target: &CopyPath,
         destination: &Destination,
     ) -> Result<CopyOutcome> {
         let MarkArgs { format, background, metadata, .. } = *self.args;
@@ -425,10 +423,10 @@ impl Marker<'_> {
         };
         let mut response = response?.value;
         ensure!(
-            response.media_type == source.media_type,
+            response.media_type == target.media_type,
             "the node made {} instead of {}; choose one with --format",
             response.media_type,
-            source.media_type
+            target.media_type
         );
         let copy = STANDARD.decode(std::mem::take(&mut response.image_b64));
         destination.write(&copy.context("the response is not valid base64")?)?;

@@ -38,18 +38,26 @@ pub struct Delivery<'a> {
 pub struct ImagePlan {
     /// The directory with the manifest and the recipients' directories.
     pub root: PathBuf,
-    pub media_type: &'static str,
-    /// The image itself, if it came from a pipe, which cannot be read again.
-    pub piped: Option<Vec<u8>>,
+    pub content: ImageContent,
     /// True if the user may not have meant this file, because an earlier run may have written it.
     pub may_be_copy: bool,
     /// One for each recipient, in their order.
     pub targets: Vec<CopyPath>,
 }
 
+/// Where the bytes of a planned image are.
+pub enum ImageContent {
+    /// In its file, which is read again, because all images together may not fit into memory.
+    OnDisk,
+    /// They came from a pipe, which cannot be read again.
+    Piped(Vec<u8>),
+}
+
 /// Where one copy goes.
 pub struct CopyPath {
     pub path: PathBuf,
+    /// The media type that the extension of `path` promises.
+    pub media_type: &'static str,
     /// True if that file is also one of the images to mark.
     pub is_input: bool,
 }
@@ -84,6 +92,8 @@ fn resolved(path: &Path) -> PathBuf {
 
 fn plan_image(image: &BatchImage, root: &Path, delivery: &Delivery) -> Result<ImagePlan> {
     let path = &image.path;
+    // Open the image even if --format decides the extension. A file that cannot be marked, such as
+    // photo.psd, must not collide with photo.jpg and so stop the whole run.
     let bytes = files::read_image(path, FILES_BYTES_MAX)?;
     let media_type = delivery.options.media_type(&mut ImageFile::open(&bytes)?);
     let name = if is_stdio(path) { "image".into() } else { files::base_name(path) };
@@ -97,14 +107,14 @@ fn plan_image(image: &BatchImage, root: &Path, delivery: &Delivery) -> Result<Im
             }
             Layout::Stdout => files::STDIO.into(),
         };
-        CopyPath { path, is_input: false }
+        CopyPath { path, media_type, is_input: false }
     };
+    let is_piped = is_stdio(path) || !path.is_file();
     Ok(ImagePlan {
         root: root.to_owned(),
-        media_type,
         may_be_copy: image.root.is_some(),
         targets: delivery.recipients.iter().map(target).collect(),
-        piped: (is_stdio(path) || !path.is_file()).then_some(bytes),
+        content: if is_piped { ImageContent::Piped(bytes) } else { ImageContent::OnDisk },
     })
 }
 

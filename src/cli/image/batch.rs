@@ -14,7 +14,7 @@ use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
 
 use super::failure;
 use crate::exit;
-use crate::files::{EscapedPath as _, check_stdin, extension, is_image, list};
+use crate::files::{EscapedPath as _, extension, is_image, list};
 use crate::{interrupt, output};
 
 /// A node gets as many images at once as this machine has cores, within these bounds. With two, it
@@ -106,11 +106,7 @@ pub enum Processed<T> {
 impl Batch {
     /// Lists the images. In a directory, recognises images by their content, and
     /// names the files that it skips.
-    ///
-    /// # Errors
-    /// Standard input is named twice.
-    pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> anyhow::Result<Self> {
-        check_stdin(&[("an image", args)])?;
+    pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> Self {
         let mut batch = Self {
             images: Vec::new(),
             skipped: 0,
@@ -131,7 +127,7 @@ impl Batch {
                 batch.fail(&path, &anyhow::anyhow!("the directory has no images"));
             }
         }
-        Ok(batch)
+        batch
     }
 
     /// Removes the images, without repeats, from which the caller makes the jobs for [`Self::run`].
@@ -347,7 +343,7 @@ mod tests {
     #[test]
     fn raw_file_is_skipped_only_beside_its_photo() {
         let names = ["a/1.CR3", "a/1.JPG", "a/2.nef", "b/2.jpg", "a/3.dng", "a/3.heic", "a/1.png"];
-        let mut batch = Batch::new(&names.map(PathBuf::from), false, false).unwrap();
+        let mut batch = Batch::new(&names.map(PathBuf::from), false, false);
         batch.skip_raw_twins();
         let kept = batch.take_images().into_iter().map(|image| image.path).collect_vec();
         assert_eq!(

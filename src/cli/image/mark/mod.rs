@@ -157,6 +157,20 @@ impl CopyOutcome {
         }
     }
 
+    /// Returns the line of JSON about the copy of `image` at `path`, if that copy exists.
+    fn json_line(&self, image: &Path, path: &Path) -> Result<Option<String>> {
+        match self {
+            Self::Written(response) => {
+                output::json_line(Some(image), Some(path), response).map(Some)
+            }
+            Self::Kept(record) => {
+                let fields = ExistingOutput { record, existed: true };
+                output::json_line(Some(image), Some(path), &fields).map(Some)
+            }
+            Self::Blocked(_) | Self::Unwritable(_) => Ok(None),
+        }
+    }
+
     /// Explains why `path` does not have the copy for `to`, unless it does.
     fn problem(&self, path: &Path, to: &Recipient) -> Option<String> {
         match self {
@@ -201,7 +215,7 @@ struct CopyCounts {
 pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
-    let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
+    let mut batch = Batch::new(&args.images, args.recursive, args.json);
     batch.skip_raw_twins();
     let MarkArgs { format, background, metadata, .. } = *args;
     let delivery = Delivery {
@@ -463,19 +477,14 @@ impl Marker<'_> {
         let mut written = Vec::new();
         let mut kept = Vec::new();
         for (CopyPath { path, .. }, outcome) in targets.iter().zip(outcomes) {
-            let line = match outcome {
-                CopyOutcome::Written(response) => {
-                    written.push((path, response));
-                    output::json_line(Some(source.path), Some(path), response)?
-                }
-                CopyOutcome::Kept(record) => {
-                    kept.push(&record.record);
-                    let fields = ExistingOutput { record, existed: true };
-                    output::json_line(Some(source.path), Some(path), &fields)?
-                }
-                CopyOutcome::Blocked(_) | CopyOutcome::Unwritable(_) => continue,
-            };
-            if self.args.json {
+            match outcome {
+                CopyOutcome::Written(response) => written.push((path, response)),
+                CopyOutcome::Kept(view) => kept.push(&view.record),
+                CopyOutcome::Blocked(_) | CopyOutcome::Unwritable(_) => {}
+            }
+            if self.args.json
+                && let Some(line) = outcome.json_line(source.path, path)?
+            {
                 messages.print(line);
             }
         }

@@ -122,7 +122,8 @@ struct TraceOutput<'a> {
 /// # Errors
 /// An original is unknown, or the report would overwrite a file.
 pub fn run(args: &TraceArgs) -> Result<exit::Code> {
-    let mut batch = Batch::new(&args.files, args.recursive, args.json)?;
+    files::check_stdin(&[("an image", &args.files)])?;
+    let mut batch = Batch::new(&args.files, args.recursive, args.json);
     let images = batch.take_images();
     if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));

@@ -39,10 +39,10 @@ pub struct Batch {
     /// The number of images and directories with an error.
     failed: usize,
     /// The number of images that were not tried, because the cluster is unavailable.
-    remaining: usize,
+    not_tried: usize,
     code: exit::Code,
-    /// True if the user named more than one image file.
-    has_summary: bool,
+    /// True if the user named several images, or a directory.
+    is_several: bool,
     /// True for `--json`.
     is_json: bool,
 }
@@ -103,6 +103,14 @@ pub enum Processed<T> {
     Skipped { reason: &'static str },
 }
 
+/// How the work on one image has ended.
+enum JobEnd<T> {
+    Finished(T),
+    Failed(anyhow::Error),
+    /// The batch stopped before the image was done. Another job reports the cause.
+    NotTried,
+}
+
 impl Batch {
     /// Lists the images. In a directory, recognises images by their content, and
     /// names the files that it skips.
@@ -111,9 +119,9 @@ impl Batch {
             images: Vec::new(),
             skipped: 0,
             failed: 0,
-            remaining: 0,
+            not_tried: 0,
             code: exit::OK,
-            has_summary: args.len() > 1 || args.iter().any(|path| path.is_dir()),
+            is_several: args.len() > 1 || args.iter().any(|path| path.is_dir()),
             is_json,
         };
         for path in args.iter().cloned() {
@@ -177,7 +185,7 @@ impl Batch {
 
     /// Returns true if the user named several images, or a directory.
     pub fn is_several(&self) -> bool {
-        self.has_summary
+        self.is_several
     }
 
     /// Runs `jobs` on enough threads to keep the servers of `client` busy, and reports on them in
@@ -190,7 +198,7 @@ impl Batch {
         work: impl Fn(&Path, Input, &mut Messages) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
         let threads = jobs.len().min(client.servers().len() * images_at_once());
-        let progress = self.has_summary.then(|| output::progress_bar(jobs.len()));
+        let progress = self.is_several.then(|| output::progress_bar(jobs.len()));
         let is_stopped = AtomicBool::new(false);
         let run_job = |Job { path, input }| {
             let mut messages = Messages::default();
@@ -201,10 +209,10 @@ impl Batch {
         for_each_in_order(jobs, threads, run_job, |(path, messages, result)| {
             messages.show();
             match result {
-                Some(Ok(Processed::Done(done))) => results.push(done),
-                Some(Ok(Processed::Skipped { reason })) => self.skip(&path, reason),
-                Some(Err(error)) => self.fail(&path, &error),
-                None => self.leave_out(&path),
+                JobEnd::Finished(Processed::Done(done)) => results.push(done),
+                JobEnd::Finished(Processed::Skipped { reason }) => self.skip(&path, reason),
+                JobEnd::Failed(error) => self.fail(&path, &error),
+                JobEnd::NotTried => self.leave_out(&path),
             }
             if let Some(bar) = progress {
                 bar.set_message(path.escaped());
@@ -217,7 +225,7 @@ impl Batch {
 
     /// Reports an image that was not done, because the batch has stopped.
     fn leave_out(&mut self, path: &Path) {
-        self.remaining += 1;
+        self.not_tried += 1;
         if self.is_json {
             failure::print_not_tried(path);
         }
@@ -237,9 +245,9 @@ impl Batch {
     /// Prints the summary, which begins with `results`, and returns the exit code for the errors.
     /// With `--json`, the summary goes to standard error, and only if that is a terminal.
     pub fn finish(self, results: &str) -> exit::Code {
-        if self.has_summary {
+        if self.is_several {
             let counts =
-                [(self.failed, "failed"), (self.remaining, "not tried"), (self.skipped, "skipped")];
+                [(self.failed, "failed"), (self.not_tried, "not tried"), (self.skipped, "skipped")];
             let counts = counts.iter().filter(|(count, _)| *count > 0);
             let counts: String = counts.map(|(count, what)| format!(", {count} {what}")).collect();
             let summary = format!("{results}{counts}");
@@ -293,13 +301,17 @@ pub(super) fn for_each_in_order<Input: Send, Done: Send>(
 fn unless_stopped<T>(
     is_stopped: &AtomicBool,
     work: impl FnOnce() -> anyhow::Result<T>,
-) -> Option<anyhow::Result<T>> {
+) -> JobEnd<T> {
     if is_stopped.load(Ordering::Relaxed) {
-        return None;
+        return JobEnd::NotTried;
     }
     match work() {
-        Err(error) if affects_all_jobs(&error) && is_stopped.swap(true, Ordering::Relaxed) => None,
-        result => Some(result),
+        Ok(done) => JobEnd::Finished(done),
+        Err(error) if affects_all_jobs(&error) => {
+            let was_stopped = is_stopped.swap(true, Ordering::Relaxed);
+            if was_stopped { JobEnd::NotTried } else { JobEnd::Failed(error) }
+        }
+        Err(error) => JobEnd::Failed(error),
     }
 }
 
@@ -361,12 +373,13 @@ mod tests {
                 .into())
         };
         let is_stopped = AtomicBool::new(false);
-        assert!(unless_stopped::<()>(&is_stopped, || anyhow::bail!("a bad file")).is_some());
+        let bad_file = unless_stopped::<()>(&is_stopped, || anyhow::bail!("a bad file"));
+        assert!(matches!(bad_file, JobEnd::Failed(_)));
         let overtaken = || {
-            assert!(unless_stopped(&is_stopped, outage).is_some());
+            assert!(matches!(unless_stopped(&is_stopped, outage), JobEnd::Failed(_)));
             outage()
         };
-        assert!(unless_stopped(&is_stopped, overtaken).is_none());
-        assert!(unless_stopped(&is_stopped, || Ok(())).is_none());
+        assert!(matches!(unless_stopped(&is_stopped, overtaken), JobEnd::NotTried));
+        assert!(matches!(unless_stopped(&is_stopped, || Ok(())), JobEnd::NotTried));
     }
 }

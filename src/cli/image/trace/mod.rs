@@ -9,7 +9,6 @@ mod remembered;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use itertools::Itertools as _;
@@ -22,9 +21,8 @@ use stegcluster_ops::client::{Client, Servers};
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, Summary, summary};
-use stegcluster_types::Warning;
 
-use self::originals::{ONLY_RANKED, ORIGINALS_RANKED, Originals, Traced};
+use self::originals::{Caveat, Originals, Traced};
 use self::remembered::Remembered;
 use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::OriginalList;
@@ -93,11 +91,6 @@ pub struct TraceArgs {
     json: bool,
 }
 
-/// The code and the message of the warning for `--blind`.
-const BLIND: &str = "blind";
-const FORGERY_CHECK_SKIPPED: &str = "no original was used, so the check for forgeries was skipped. \
-    Before you accuse anybody, trace again without --blind";
-
 /// Where the originals come from.
 enum OriginalSource {
     Named(Originals),
@@ -105,7 +98,20 @@ enum OriginalSource {
     /// The user wants no original.
     Blind,
     /// This user has no list of originals, or no node may get them.
-    None,
+    Unavailable,
+}
+
+/// What the end of a batch needs to know about one image.
+struct ImageResult {
+    verdict: Verdict,
+    caveat: Option<Caveat>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// A recipient is named.
+    Traced,
+    NotTraced,
 }
 
 /// The JSON for one image.
@@ -149,7 +155,6 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     let inputs = inputs.chain(named.into_iter().flat_map(Originals::paths));
     let open = |path| open_report(path, inputs, args.force);
     let report = args.report.as_deref().map(open).transpose()?;
-    let has_left_out_originals = AtomicBool::new(false);
     let trace = |path: &Path, (), messages: &mut Messages| {
         let file = files::read_image(path, FILES_BYTES_MAX)?;
         for unused in named.iter().flat_map(|named| named.too_large(file.len() as u64)) {
@@ -157,20 +162,15 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
                 .warn(unused, "not used, because it does not fit into a request with the image");
         }
         let traced = source.trace(&file, &client.session(), consistency)?;
-        let response = &traced.response;
+        let response = &traced.public_response();
         let summary = summary(response, named.is_some() || !traced.used.is_empty());
         messages.print(if args.json {
             json(path, &traced)?
         } else {
             text(path, &traced, &summary)
         });
-        for warning in response.warnings.iter().chain(&traced.private_warnings) {
-            // A batch gives the first two of these only once, at its end.
-            match &*warning.code {
-                ORIGINALS_RANKED => has_left_out_originals.store(true, Ordering::Relaxed),
-                BLIND => {}
-                _ => messages.warn(path, &advice::warning_text(warning)),
-            }
+        for warning in traced.response.warnings.iter().chain(&traced.private_warnings) {
+            messages.warn(path, &advice::warning_text(warning));
         }
         if let Some(target) = &report {
             // A report may be passed on, so it shows an unmarked image only on request.
@@ -191,20 +191,23 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
             let written = format!("report written to {}", target.describe());
             if args.json { messages.progress(written) } else { messages.print(written + "\n") }
         }
-        Ok(Processed::Done(response.is_traced()))
+        let verdict = if response.is_traced() { Verdict::Traced } else { Verdict::NotTraced };
+        Ok(Processed::Done(ImageResult { verdict, caveat: traced.caveat }))
     };
     let jobs = images.into_iter().map(|image| Job { path: image.path, input: () }).collect();
     let results = batch.run(&client, jobs, trace);
-    let traced = results.iter().filter(|&&is_traced| is_traced).count();
+    Ok(finish(batch, &results))
+}
+
+/// Prints the caveats and the summary of `batch`, and returns the exit code.
+fn finish(batch: Batch, results: &[ImageResult]) -> exit::Code {
+    for caveat in results.iter().filter_map(|result| result.caveat).unique() {
+        output::error(&format!("{}: {}", caveat.flag(), caveat.warning().message));
+    }
+    let traced = results.iter().filter(|result| result.verdict == Verdict::Traced).count();
     let untraced = results.len() - traced;
-    if has_left_out_originals.into_inner() {
-        output::error(&format!("--original: {ONLY_RANKED}"));
-    }
-    if args.blind && !results.is_empty() {
-        output::error(&format!("--blind: {FORGERY_CHECK_SKIPPED}"));
-    }
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
-    Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
+    exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK })
 }
 
 impl OriginalSource {
@@ -216,23 +219,23 @@ impl OriginalSource {
             Some(Ok(listed)) => listed,
             Some(Err(error)) => {
                 output::eprint(&format!("warning: tracing without originals: {error:#}"));
-                return Self::None;
+                return Self::Unavailable;
             }
-            None => return Self::None,
+            None => return Self::Unavailable,
         };
         match servers.with_list(servers.iter().filter_map(|server| cluster.own_node_at(server))) {
             Some(own_nodes) => {
                 let client = watermark_client(own_nodes);
                 Self::Remembered(Box::new(Remembered::new(listed, client, consistency)))
             }
-            None => Self::None,
+            None => Self::Unavailable,
         }
     }
 
     fn named(&self) -> Option<&Originals> {
         match self {
             Self::Named(originals) => Some(originals),
-            Self::Remembered(_) | Self::Blind | Self::None => None,
+            Self::Remembered(_) | Self::Blind | Self::Unavailable => None,
         }
     }
 
@@ -245,23 +248,19 @@ impl OriginalSource {
         let send = |originals: &[Vec<u8>]| Ok(session.trace(image, originals, consistency)?.value);
         match self {
             Self::Named(originals) => originals.trace(image, send),
-            Self::None => Ok(Traced::blind(send(&[])?)),
-            Self::Blind => {
-                let mut response = send(&[])?;
-                response.warnings.push(Warning::new(BLIND, FORGERY_CHECK_SKIPPED));
-                Ok(Traced::blind(response))
-            }
+            Self::Unavailable => Ok(Traced::blind(send(&[])?)),
+            Self::Blind => Ok(Traced { caveat: Some(Caveat::Blind), ..Traced::blind(send(&[])?) }),
             Self::Remembered(remembered) => remembered.refine(image, &send(&[])?),
         }
     }
 }
 
 /// Returns the result for the image at `path`, as a line of JSON.
-fn json(path: &Path, Traced { response, used, private_warnings }: &Traced) -> Result<String> {
-    let warnings = [&response.warnings[..], private_warnings].concat();
-    let response = &TraceResponse { warnings, ..response.clone() };
-    let originals = used.iter().map(|original| original.path.to_string_lossy()).collect();
-    output::json_line(Some(path), None, &TraceOutput { response, originals })
+fn json(path: &Path, traced: &Traced) -> Result<String> {
+    let mut response = traced.public_response();
+    response.warnings.extend_from_slice(&traced.private_warnings);
+    let originals = traced.used.iter().map(|original| original.path.to_string_lossy()).collect();
+    output::json_line(Some(path), None, &TraceOutput { response: &response, originals })
 }
 
 /// Returns the result for the image at `path`, as lines for a person.

@@ -29,12 +29,8 @@ use crate::image::feature_cache::FeatureCache;
 use crate::output;
 
 const LOOKING_UP: &str = "looking up the originals";
-/// The codes of the warnings that only the likely originals were searched, and that some of those
-/// were not.
-pub const ORIGINALS_RANKED: &str = "originals_ranked";
+/// The code of the warning that some likely originals were not searched.
 pub const ORIGINALS_SKIPPED: &str = "originals_skipped";
-pub const ONLY_RANKED: &str = "only the originals that resemble the file were searched; if you suspect \
-    another one, trace again with that original alone";
 /// While nobody is named, this many originals are searched even if the image hardly resembles them.
 const GUESSES: usize = 3;
 
@@ -42,9 +38,16 @@ const GUESSES: usize = 3;
 /// a directory of originals may not fit into memory.
 pub struct Originals {
     files: Vec<Original>,
-    /// True if the user has named a directory.
-    has_directory: bool,
+    scope: Scope,
     cache: FeatureCache,
+}
+
+/// Which of the named originals a node gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// Only those that the image resembles.
+    Ranked,
 }
 
 /// A file from whose pixels copies were marked.
@@ -66,12 +69,54 @@ pub struct Traced<'a> {
     pub used: Vec<&'a Original>,
     /// Warnings with paths of this machine. A report leaves them out, because it may be passed on.
     pub private_warnings: Vec<Warning>,
+    pub caveat: Option<Caveat>,
+}
+
+/// A limit of the search that follows from the flags. A batch prints it only once, at its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Caveat {
+    /// Some named originals were left out, because the image does not resemble them.
+    OnlyRanked,
+    /// The user wanted no original.
+    Blind,
+}
+
+impl Caveat {
+    /// Returns the flag that causes it.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::OnlyRanked => "--original",
+            Self::Blind => "--blind",
+        }
+    }
+
+    pub fn warning(self) -> Warning {
+        match self {
+            Self::OnlyRanked => Warning::new(
+                "originals_ranked",
+                "only the originals that resemble the file were searched; if you suspect another \
+                 one, trace again with that original alone",
+            ),
+            Self::Blind => Warning::new(
+                "blind",
+                "no original was used, so the check for forgeries was skipped. Before you accuse \
+                 anybody, trace again without --blind",
+            ),
+        }
+    }
 }
 
 impl Traced<'_> {
     /// Returns the result of a request without originals.
     pub fn blind(response: TraceResponse) -> Self {
-        Self { response, used: Vec::new(), private_warnings: Vec::new() }
+        Self { response, used: Vec::new(), private_warnings: Vec::new(), caveat: None }
+    }
+
+    /// Returns the response with all warnings that may be passed on.
+    pub fn public_response(&self) -> TraceResponse {
+        let mut response = self.response.clone();
+        response.warnings.extend(self.caveat.map(Caveat::warning));
+        response
     }
 }
 
@@ -98,7 +143,6 @@ impl Originals {
         let mut known = Vec::new();
         let mut skipped = 0;
         let is_batch = args.len() > 1;
-        let has_directory = args.iter().any(|path| path.is_dir());
         for path in output::with_progress(LOOKING_UP, args.iter()) {
             if path.is_dir() {
                 for file in
@@ -143,14 +187,11 @@ impl Originals {
                 "--original: skipped {skipped} from which no copy was marked; if you miss one, {ORIGINAL_ADVICE}"
             ));
         }
-        let files = known.into_iter().unique_by(|original| original.marked_as.clone()).collect();
-        Ok(Self { files, has_directory, cache: FeatureCache::of_this_user() })
-    }
-
-    /// Returns true if only the likely originals are searched.
-    fn are_ranked(&self) -> bool {
-        let unranked_max = if self.has_directory { 1 } else { TRACE_ORIGINALS_UNRANKED_MAX };
-        self.files.len() > unranked_max
+        let files = known.into_iter().unique_by(|it| it.marked_as.clone()).collect_vec();
+        let has_directory = args.iter().any(|path| path.is_dir());
+        let unranked_max = if has_directory { 1 } else { TRACE_ORIGINALS_UNRANKED_MAX };
+        let scope = if files.len() > unranked_max { Scope::Ranked } else { Scope::All };
+        Ok(Self { files, scope, cache: FeatureCache::of_this_user() })
     }
 
     /// Returns the paths of the known originals.
@@ -188,7 +229,7 @@ impl Originals {
     ) -> Result<Traced<'_>> {
         let image_bytes = image.len() as u64;
         let mut usable = self.files.iter().filter(|it| it.fits(image_bytes)).collect_vec();
-        if !self.are_ranked() {
+        if self.scope == Scope::All {
             return trace_in_batches(usable, None, image_bytes, send);
         }
         let usable_count = usable.len();
@@ -214,7 +255,7 @@ impl Originals {
             trace_in_batches(likely, Some(&blind), image_bytes, send)?
         };
         if has_left_out && !traced.response.explained {
-            traced.response.warnings.push(Warning::new(ORIGINALS_RANKED, ONLY_RANKED));
+            traced.caveat = Some(Caveat::OnlyRanked);
         }
         Ok(traced)
     }
@@ -427,7 +468,7 @@ mod tests {
             original(path)
         };
         let cache = FeatureCache::in_dir(None);
-        Originals { files: (0..40).map(write).collect(), has_directory: true, cache }
+        Originals { files: (0..40).map(write).collect(), scope: Scope::Ranked, cache }
     }
 
     fn has(batch: &[Vec<u8>], original: &str) -> bool {
@@ -461,19 +502,20 @@ mod tests {
             original(path)
         };
         let cache = FeatureCache::in_dir(Some(dir.path()));
-        let originals = Originals { files: contents.map(write).into(), has_directory: true, cache };
+        let originals =
+            Originals { files: contents.map(write).into(), scope: Scope::Ranked, cache };
         let trace = |response: TraceResponse| {
             let mut sent = Vec::new();
             let send = |batch: &[Vec<u8>]| {
                 sent.extend(batch.iter().map(Vec::len));
                 Ok(response.clone())
             };
-            let warnings = originals.trace(PHOTO, send).unwrap().response.warnings;
+            let warnings = originals.trace(PHOTO, send).unwrap().public_response().warnings;
             (sent, warnings)
         };
         assert_eq!(trace(naming(&[])), (vec![PHOTO.len(), contents[0].len()], vec![]));
         std::fs::remove_file(&originals.files[0].path).unwrap();
-        let only_ranked = Warning::new(ORIGINALS_RANKED, ONLY_RANKED);
+        let only_ranked = Caveat::OnlyRanked.warning();
         let other_image = naming(&[&[&copy("anna", "other")]]);
         assert_eq!(trace(other_image), (vec![PHOTO.len()], vec![only_ranked]));
     }

@@ -53,9 +53,15 @@ pub struct Remembered {
 
 struct RememberedFile {
     listed: ListedOriginal,
-    /// It is set when an image first needs this file. `None` if the file no longer has the listed
-    /// pixels, or is not an original of this ledger.
-    original: OnceLock<Option<Original>>,
+    /// It is set when an image first needs this file.
+    state: OnceLock<FileState>,
+}
+
+/// What a listed file has turned out to be.
+enum FileState {
+    Usable(Box<Original>),
+    /// It was moved, deleted or overwritten, or it belongs to another ledger.
+    Unusable,
 }
 
 /// A file that was ranked.
@@ -86,7 +92,7 @@ struct Search<'a, 'b> {
 impl Remembered {
     /// Prepares the use of the `listed` files. Only `client` gets them.
     pub fn new(listed: Vec<ListedOriginal>, client: Client, consistency: Consistency) -> Self {
-        let file = |listed| RememberedFile { listed, original: OnceLock::new() };
+        let file = |listed| RememberedFile { listed, state: OnceLock::new() };
         let files = listed.into_iter().map(file).collect();
         Self {
             client,
@@ -177,7 +183,7 @@ impl Remembered {
 impl RememberedFile {
     /// Returns true if this command has tried to open the file, and could not use it.
     fn was_sought_in_vain(&self) -> bool {
-        matches!(self.original.get(), Some(None))
+        matches!(self.state.get(), Some(FileState::Unusable))
     }
 
     /// Like [`Self::was_sought_in_vain`], but false for an unchanged original of another ledger.
@@ -264,15 +270,16 @@ impl<'a> Search<'a, '_> {
             .take_while(|_| !interrupt::is_raised());
         let mut candidates = Vec::new();
         let mut round_length = FIRST_ROUND_FILES;
+        let mut selection = Selection::Likely;
         while waiting_count > 0 && self.is_worth_searching(waiting_count) {
             candidates.extend(self.rank(&ranking, waiting.by_ref().take(round_length))?);
             waiting_count = waiting_count.saturating_sub(round_length);
-            let is_first_or_last = round_length == FIRST_ROUND_FILES || waiting_count == 0;
-            let selection = if is_first_or_last { Selection::Likely } else { Selection::Clear };
             candidates = Ranking::order(candidates);
             let chosen = self.choose(&candidates, selection)?;
             self.try_originals(chosen)?;
             round_length *= ROUND_GROWTH;
+            let is_next_the_last = waiting_count <= round_length;
+            selection = if is_next_the_last { Selection::Likely } else { Selection::Clear };
         }
         self.warn_of_look_alikes(&candidates);
         Ok(())
@@ -366,19 +373,29 @@ impl<'a> Search<'a, '_> {
     /// Returns `file` as an original of this ledger, if it still has the listed pixels and fits into a
     /// request.
     fn open(&self, file: &'a RememberedFile) -> Result<Option<&'a Original>> {
-        if file.original.get().is_none() {
-            let original =
-                match look_up(&file.listed.path, &self.session, self.remembered.consistency) {
-                    Ok(FileRole::Original(it)) if it.has_digest(file.listed.pixel_digest) => {
-                        Some(*it)
-                    }
-                    Err(error) if error.is::<RetryError>() => return Err(error),
-                    // The file was moved, deleted or overwritten, or it belongs to another ledger.
-                    Ok(_) | Err(_) => None,
-                };
-            file.original.get_or_init(|| original);
+        let state = match file.state.get() {
+            Some(state) => state,
+            None => {
+                let state = self.inspect(&file.listed)?;
+                file.state.get_or_init(|| state)
+            }
+        };
+        Ok(match state {
+            FileState::Usable(original) if original.fits(self.image.len() as u64) => {
+                Some(&**original)
+            }
+            FileState::Usable(_) | FileState::Unusable => None,
+        })
+    }
+
+    /// Reads the `listed` file, and looks it up in the ledger. Fails only if a request fails.
+    fn inspect(&self, listed: &ListedOriginal) -> Result<FileState> {
+        match look_up(&listed.path, &self.session, self.remembered.consistency) {
+            Ok(FileRole::Original(original)) if original.has_digest(listed.pixel_digest) => {
+                Ok(FileState::Usable(original))
+            }
+            Err(error) if error.is::<RetryError>() => Err(error),
+            Ok(_) | Err(_) => Ok(FileState::Unusable),
         }
-        let original = file.original.get().and_then(Option::as_ref);
-        Ok(original.filter(|original| original.fits(self.image.len() as u64)))
     }
 }

@@ -6,16 +6,18 @@ use stegcluster_types::{Digest, EmbedSummary, Format, Method};
 use crate::error::Result;
 use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robust, method_for};
 
-/// What a job does besides an ordinary embed.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct JobOptions {
-    /// True for [`embed_robust`].
-    pub robust: bool,
+/// Which kind of stego image a job makes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EmbedKind {
+    /// The secret survives only in the unchanged file.
+    Ordinary,
+    /// The secret survives scaling and recompression. See [`embed_robust`].
+    Robust,
 }
 
-impl JobOptions {
+impl EmbedKind {
     fn method_for(self, params: &EmbedParams<'_>, cover: &ImageInfo) -> Result<Method> {
-        if self.robust {
+        if self == Self::Robust {
             return Ok(Method::Jpeg);
         }
         let EmbedParams { method, bits, format, .. } = *params;
@@ -28,7 +30,7 @@ impl JobOptions {
 pub struct EmbedJob {
     /// The method that [`Codec::run`] uses.
     pub method: Method,
-    options: JobOptions,
+    kind: EmbedKind,
 }
 
 /// The result of an [`EmbedJob`].
@@ -38,7 +40,7 @@ pub struct EmbedOutcome {
     pub stego: StegoImage,
     /// The digest of the stego image.
     pub sha256: Digest,
-    is_robust: bool,
+    kind: EmbedKind,
     secret_bytes: u64,
 }
 
@@ -48,7 +50,7 @@ impl EmbedOutcome {
         let stego = &self.stego;
         EmbedSummary {
             method: stego.method,
-            robust: self.is_robust,
+            robust: self.kind == EmbedKind::Robust,
             cover_info: stego.cover_info,
             secret_size_bytes: self.secret_bytes,
             format: Format::for_method(stego.method),
@@ -62,24 +64,20 @@ impl EmbedOutcome {
 impl Codec {
     /// Describes the cover for [`Self::plan`], if the cache has what this embed needs of it.
     /// Otherwise the caller must read the cover's header.
-    pub fn cached_cover(&self, params: &EmbedParams<'_>, options: JobOptions) -> Option<ImageInfo> {
+    pub fn cached_cover(&self, params: &EmbedParams<'_>, kind: EmbedKind) -> Option<ImageInfo> {
         let cover = self.probe_cached(&params.cover)?;
         // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed
         // uses no cache.
-        let is_jpeg = options.method_for(params, &cover) == Ok(Method::Jpeg);
-        if options.robust || is_jpeg && !cover.dct_cached { None } else { Some(cover) }
+        let is_jpeg = kind.method_for(params, &cover) == Ok(Method::Jpeg);
+        if kind == EmbedKind::Robust || is_jpeg && !cover.dct_cached { None } else { Some(cover) }
     }
 
     /// Chooses the method of an embed. `cover` describes `params.cover`.
     ///
     /// # Errors
     /// The method conflicts with the format.
-    pub fn plan(
-        params: &EmbedParams<'_>,
-        options: JobOptions,
-        cover: &ImageInfo,
-    ) -> Result<EmbedJob> {
-        Ok(EmbedJob { method: options.method_for(params, cover)?, options })
+    pub fn plan(params: &EmbedParams<'_>, kind: EmbedKind, cover: &ImageInfo) -> Result<EmbedJob> {
+        Ok(EmbedJob { method: kind.method_for(params, cover)?, kind })
     }
 
     /// Runs `job`, which was planned for these `params`.
@@ -91,14 +89,14 @@ impl Codec {
     /// # Errors
     /// See [`Self::embed`] and [`embed_robust`].
     pub fn run(&self, job: EmbedJob, params: &EmbedParams<'_>) -> Result<EmbedOutcome> {
-        let stego = if job.options.robust {
-            embed_robust(params)?
-        } else {
-            self.embed_by(job.method, params, Some(&embed::padding(params.seed)))?
-                .with_location_warnings(params.metadata)
+        let stego = match job.kind {
+            EmbedKind::Robust => embed_robust(params)?,
+            EmbedKind::Ordinary => self
+                .embed_by(job.method, params, Some(&embed::padding(params.seed)))?
+                .with_location_warnings(params.metadata),
         };
         let secret_bytes = params.secret.len() as u64;
         let sha256 = Digest::sha256(&stego.file);
-        Ok(EmbedOutcome { stego, sha256, is_robust: job.options.robust, secret_bytes })
+        Ok(EmbedOutcome { stego, sha256, kind: job.kind, secret_bytes })
     }
 }

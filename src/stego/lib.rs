@@ -77,7 +77,7 @@ pub use self::enlarge::{
 };
 pub use self::error::StegoError;
 #[cfg(feature = "native")]
-pub use self::job::{EmbedJob, EmbedOutcome, JobOptions};
+pub use self::job::{EmbedJob, EmbedKind, EmbedOutcome};
 #[cfg(feature = "native")]
 pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, output_name};
@@ -203,7 +203,7 @@ impl Codec {
             Some(cover) => cover,
             None => params.cover.open()?.info(),
         };
-        let method = Self::plan(params, JobOptions::default(), &cover)?.method;
+        let method = Self::plan(params, EmbedKind::Ordinary, &cover)?.method;
         Ok(self.embed_by(method, params, None)?.with_location_warnings(params.metadata))
     }
 

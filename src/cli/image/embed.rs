@@ -8,7 +8,7 @@ use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use stegcluster_stego::{
-    Codec, CoverCache, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, StegoError,
+    Codec, CoverCache, CoverNeeds, EmbedKind, EmbedOutcome, EmbedParams, Passphrase, StegoError,
     choose_cover, default_cover,
 };
 use stegcluster_types::{EmbedSummary, Metadata, Method, OutputFormat};
@@ -161,9 +161,9 @@ fn embed(
         metadata: args.metadata.into(),
         is_common: chosen.is_common,
     };
-    let options = JobOptions { robust: args.robust };
+    let kind = if args.robust { EmbedKind::Robust } else { EmbedKind::Ordinary };
     let info = params.cover.open().map_err(StegoError::Image)?.info();
-    let job = Codec::plan(&params, options, &info)?;
+    let job = Codec::plan(&params, kind, &info)?;
     Ok(Codec::new(CoverCache::new(0)).run(job, &params)?)
 }
 

@@ -14,7 +14,7 @@ use stegcluster_imaging::decode::{CoverFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_platform::clock;
 use stegcluster_stego::{
-    Codec, CoverFit, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk,
+    Codec, CoverFit, CoverNeeds, EmbedKind, EmbedOutcome, EmbedParams, Passphrase, Risk,
 };
 use stegcluster_types::{Digest, Method, OutputFormat};
 
@@ -255,14 +255,14 @@ impl Service {
     /// Embeds the secret on a codec thread.
     async fn run_embed(&self, input: &Arc<EmbedInput>, seed: Seed) -> Result<EmbedOutput> {
         let EmbedRequest { robust, response_form, wants_changes, .. } = input.request;
-        let options = JobOptions { robust };
+        let kind = if robust { EmbedKind::Robust } else { EmbedKind::Ordinary };
         let params = input.params(None, &seed);
         let mut probed = None;
-        let info = match self.inner.codec.cached_cover(&params, options) {
+        let info = match self.inner.codec.cached_cover(&params, kind) {
             Some(info) if !wants_changes => info,
             _ => *probed.insert(self.probe(input.choice.cover.clone()).await?).info(),
         };
-        let planned = Codec::plan(&params, options, &info)?;
+        let planned = Codec::plan(&params, kind, &info)?;
         let mut cost = if robust {
             cost::robust(&info)
         } else {

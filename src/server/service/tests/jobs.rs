@@ -14,7 +14,7 @@ use stegcluster_imaging::decode::{CoverFile, ImageFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_imaging::preview::Preview;
 use stegcluster_imaging::synthetic;
-use stegcluster_stego::{Codec, CoverCache, EmbedParams, JobOptions};
+use stegcluster_stego::{Codec, CoverCache, EmbedKind, EmbedParams};
 use stegcluster_types::OutputFormat;
 use stegcluster_watermark::{
     CopyOptions, Embedder, HostImage, Key, MemoryIndex, Query, SuspectImage,
@@ -126,7 +126,7 @@ fn embed() {
         metadata: MetadataPolicy::Drop,
         is_common: false,
     };
-    let job = Codec::plan(&params, JobOptions::default(), &photo().info()).unwrap();
+    let job = Codec::plan(&params, EmbedKind::Ordinary, &photo().info()).unwrap();
     // The first run leaves the decoded cover in the cache.
     let codec = codec();
     uncancelled(|| codec.run(job, &params).unwrap());

@@ -127,6 +127,11 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
     fs::write(sender.path("photo.png"), OTHER_PHOTO).unwrap();
     let left_out = "left out 1 original that was moved, changed or deleted";
     assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
+    // Without a cache, the ranking itself finds that. The next search reads it from the cache.
+    fs::remove_dir_all(sender.path(".cache/stegcluster/originals")).unwrap();
+    for _ in 0..2 {
+        assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
+    }
     fs::remove_file(sender.path("photo.png")).unwrap();
     assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
     sender.run(port, "records forget --yes --for photo", 0);

@@ -27,7 +27,11 @@ use crate::output;
 
 /// The cache's path in the user's cache directory.
 const CACHE_DIR: &str = "originals";
-const HAS_CHANGED: &str = "the image has changed";
+
+/// The error for a file that no longer has the pixels that were marked.
+#[derive(Debug, thiserror::Error)]
+#[error("the image has changed")]
+pub struct ImageChanged;
 
 /// The cache of one user.
 pub struct FeatureCache {
@@ -51,7 +55,7 @@ impl FeatureCache {
     /// lacks them.
     ///
     /// # Errors
-    /// The file cannot be read or decoded, or has other pixels by now.
+    /// [`ImageChanged`], or the file cannot be read or decoded.
     pub fn get_or_compute(
         &self,
         path: &Path,
@@ -63,14 +67,14 @@ impl FeatureCache {
             return Ok(features);
         }
         let changed_entry = changed_entry(path)?;
-        ensure!(entry.as_ref() != Some(&changed_entry), HAS_CHANGED);
+        ensure!(entry.as_ref() != Some(&changed_entry), ImageChanged);
         let file = files::read(path, FILES_BYTES_MAX)?;
         // The pixel digest of a PNG needs decoding, so compare the cheaper digest first.
         let is_unchanged = Digest::sha256(&file) == sha256
             || ImageFile::open(&file)?.pixel_digest()? == pixel_digest;
         if !is_unchanged {
             self.write(pixel_digest, &changed_entry);
-            bail!(HAS_CHANGED);
+            bail!(ImageChanged);
         }
         let features = CoarseFeatures::new(&Original::open(&file, sha256)?);
         self.write(pixel_digest, &features.to_bytes());

@@ -23,7 +23,7 @@ use super::originals::{
     trace_in_batches,
 };
 use crate::files::{self, EscapedPath as _};
-use crate::image::feature_cache::FeatureCache;
+use crate::image::feature_cache::{FeatureCache, ImageChanged};
 use crate::image::original_list::ListedOriginal;
 use crate::{interrupt, output};
 
@@ -60,6 +60,8 @@ struct RememberedFile {
 /// What a listed file has turned out to be.
 enum FileState {
     Usable(Box<Original>),
+    /// The ranking has found other pixels in it.
+    Changed,
     /// It was moved, deleted or overwritten, or it belongs to another ledger.
     Unusable,
 }
@@ -183,14 +185,19 @@ impl Remembered {
 impl RememberedFile {
     /// Returns true if this command has tried to open the file, and could not use it.
     fn was_sought_in_vain(&self) -> bool {
-        matches!(self.state.get(), Some(FileState::Unusable))
+        matches!(self.state.get(), Some(FileState::Changed | FileState::Unusable))
     }
 
     /// Like [`Self::was_sought_in_vain`], but false for an unchanged original of another ledger.
     fn has_proved_changed(&self) -> bool {
         let is_unchanged = |file: Vec<u8>| Digest::sha256(&file) == self.listed.sha256;
-        self.was_sought_in_vain()
-            && !files::read(&self.listed.path, FILES_BYTES_MAX).is_ok_and(is_unchanged)
+        match self.state.get() {
+            Some(FileState::Changed) => true,
+            Some(FileState::Unusable) => {
+                !files::read(&self.listed.path, FILES_BYTES_MAX).is_ok_and(is_unchanged)
+            }
+            Some(FileState::Usable(_)) | None => false,
+        }
     }
 
     fn missing_warning(&self) -> Warning {
@@ -285,7 +292,7 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Compares the image with `files`. Leaves out those that can no longer be decoded.
+    /// Compares the image with `files`. Leaves out those that have changed, or cannot be decoded.
     fn rank(
         &self,
         ranking: &Ranking,
@@ -294,6 +301,9 @@ impl<'a> Search<'a, '_> {
         let candidates = compare_all(files, |file| {
             let ListedOriginal { path, sha256, pixel_digest, .. } = &file.listed;
             let features = self.remembered.cache.get_or_compute(path, *sha256, *pixel_digest);
+            if features.as_ref().is_err_and(|error| error.is::<ImageChanged>()) {
+                file.state.get_or_init(|| FileState::Changed);
+            }
             Ok(features.ok().map(|features| (file, ranking.compare(&features))))
         })?;
         Ok(candidates.into_iter().flatten().collect())
@@ -384,7 +394,7 @@ impl<'a> Search<'a, '_> {
             FileState::Usable(original) if original.fits(self.image.len() as u64) => {
                 Some(&**original)
             }
-            FileState::Usable(_) | FileState::Unusable => None,
+            FileState::Usable(_) | FileState::Changed | FileState::Unusable => None,
         })
     }
 

@@ -122,6 +122,9 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
     sender.run(port, "trace poster.bmp --blind", 3);
     let text = sender.traced(port, "leak.png --blind", None);
     assert!(text.contains("the check for forgeries was skipped"), "{text}");
+    let text = sender.run(port, "trace leak.png photo.anna.png --blind --json", 0);
+    assert_eq!(text.matches(r#""code":"blind""#).count(), 2, "{text}");
+    assert_eq!(text.matches("stegcluster: --blind: ").count(), 1, "{text}");
 
     // The cache proposes the file, but it has other pixels now.
     fs::write(sender.path("photo.png"), OTHER_PHOTO).unwrap();

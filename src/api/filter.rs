@@ -53,9 +53,6 @@ impl Since {
     }
 
     /// Parses a bound. A duration counts back from `now_ms`, in milliseconds since the Unix epoch.
-    ///
-    /// # Errors
-    /// `text` is neither a date, nor a time, nor a duration.
     pub fn parse(text: &str, now_ms: u64) -> Result<Self, SinceError> {
         let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339);
         let time_ms = match parse(text).or_else(|_| parse(&format!("{text}T00:00:00Z"))) {

@@ -98,9 +98,6 @@ pub struct FailoverDrillArgs {
 }
 
 /// Runs the drill and reports the result.
-///
-/// # Errors
-/// The cluster cannot be drilled, or a fault cannot be injected.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     let report_file = args.report.open()?;
     let DrillSetup { mut target, interrupt, name_width } = args.setup()?;

@@ -94,9 +94,6 @@ pub fn is_image(path: &Path) -> bool {
 }
 
 /// Returns the entries of `dir`, sorted by name.
-///
-/// # Errors
-/// The directory cannot be read.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
     let paths = dir.read_dir().and_then(|entries| entries.map(|it| Ok(it?.path())).collect());
     let mut paths: Vec<PathBuf> =
@@ -116,9 +113,6 @@ pub enum ReadError {
 }
 
 /// Opens a file or standard input for reading.
-///
-/// # Errors
-/// The file cannot be read.
 pub fn open(path: &Path) -> Result<Box<dyn Read>, ReadError> {
     if is_stdio(path) {
         return Ok(Box::new(io::stdin()));
@@ -140,9 +134,6 @@ pub struct TooLarge {
 }
 
 /// Checks the size of an input.
-///
-/// # Errors
-/// It has more than `bytes_max` bytes.
 pub fn check_size(bytes: u64, bytes_max: u64) -> Result<(), TooLarge> {
     if bytes > bytes_max { Err(TooLarge { bytes: Some(bytes), bytes_max }) } else { Ok(()) }
 }
@@ -156,9 +147,6 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
 }
 
 /// Like [`read`], but first checks that the file begins like an image that we can decode.
-///
-/// # Errors
-/// Those of [`read`] and [`sniff`].
 pub fn read_image(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     read_checked(path, bytes_max, |head| Ok(sniff(head).map(drop)?))
 }
@@ -185,9 +173,6 @@ fn read_checked(path: &Path, bytes_max: u64, check: fn(&[u8]) -> Result<()>) -> 
 
 /// Reads a token from the first line of a file, without a byte order mark. Secrets are never passed
 /// as flags, which are visible in the process list.
-///
-/// # Errors
-/// The file cannot be read.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
     let text = io::read_to_string(open(path)?).map(Zeroizing::new);
     let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
@@ -203,9 +188,6 @@ pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
 }
 
 /// Creates a directory and its parents.
-///
-/// # Errors
-/// That is not permitted, or a file has this name.
 pub fn create_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir)
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))
@@ -221,9 +203,6 @@ pub fn parent_dir(path: &Path) -> &Path {
 
 /// Creates a private temporary file for data from or for a pipe. In a container with a read-only
 /// root, only the working directory or shared memory may be writable.
-///
-/// # Errors
-/// None of these directories is writable.
 pub fn pipe_buffer() -> io::Result<NamedTempFile> {
     let create = |dir: &Path| tempfile::Builder::new().prefix(TEMPORARY_PREFIX).tempfile_in(dir);
     create(&std::env::temp_dir()).or_else(|error| {

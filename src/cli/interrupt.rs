@@ -24,9 +24,6 @@ static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(Interrupt::default);
 static EXIT_DELAY: Mutex<Option<Duration>> = Mutex::new(Some(Duration::ZERO));
 
 /// Installs the signal handler. Call it only once.
-///
-/// # Errors
-/// The handler could not be installed.
 pub fn install() -> anyhow::Result<()> {
     let on_signal = || {
         INTERRUPT.raise();

@@ -91,10 +91,6 @@ struct FailoverReport {
 }
 
 /// Kills the leader, waits for a new one, and prints the timeline.
-///
-/// # Errors
-/// There is no leader, the fault cannot be injected, or no leader is elected or no write succeeds
-/// in time.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
     let cluster = cluster.ready_for_faults(output::show_slow_request)?;

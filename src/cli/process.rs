@@ -57,9 +57,6 @@ pub enum Restart {
 
 /// Runs this command line in a child process, forwards stop signals to it, and returns its last
 /// exit code.
-///
-/// # Errors
-/// The node cannot be spawned, or the signal handler cannot be installed.
 pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
     let stop = StopSignal::new();
     let running = Arc::new(Mutex::new(None));
@@ -233,9 +230,6 @@ pub struct FreezeArgs {
 /// Sends SIGSTOP to a node, and then SIGCONT. `/admin/faults` spawns this as a separate process,
 /// because a stopped process cannot resume itself. It writes a byte when it is ready, and begins
 /// when it reads one.
-///
-/// # Errors
-/// The node has exited.
 pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
     std::io::stdout().write_all(b"\n").context("the node has exited before its freeze")?;
@@ -255,9 +249,6 @@ pub struct RestartArgs {
 
 /// Waits for the downtime of an injected crash, then restarts the node with `exec`, keeping its
 /// pid.
-///
-/// # Errors
-/// `exec` failed.
 pub fn restart(args: RestartArgs) -> anyhow::Result<exit::Code> {
     sleep_blocking(Duration::from_millis(args.ms));
     Err(stegcluster_server::node::restart::exec(args.arguments))

@@ -27,9 +27,6 @@ pub struct GenerateArgs {
 }
 
 /// Writes all generated files to the output directory.
-///
-/// # Errors
-/// A file cannot be written.
 pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
     for (name, bytes) in files()? {
         Destination::open(&args.dir.join(name), true)?.write(&bytes)?;
@@ -41,9 +38,6 @@ pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
 type GeneratedFiles = Vec<(String, Vec<u8>)>;
 
 /// Generates all man pages and completions.
-///
-/// # Errors
-/// Never in practice: everything is written to memory.
 pub fn files() -> io::Result<GeneratedFiles> {
     let root = public_command();
     let mut files = Vec::new();

@@ -96,9 +96,6 @@ impl PeerStatuses {
     }
 
     /// Runs a `request` to `peer`, whose response may have its status, and records the result.
-    ///
-    /// # Errors
-    /// The error of `request`.
     pub async fn poll(
         &self,
         peer: &NodeName,

@@ -19,9 +19,6 @@ const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=4096;
 const COVER_CACHE_MIB_DEFAULT: u64 = 512;
 
 /// Adds the default of each setting that `layer` leaves unset.
-///
-/// # Errors
-/// A value on which a default depends is invalid.
 pub fn add(layer: &mut Layer) -> Result<()> {
     let available = AvailableMemory::of_this_process();
     let memory_mib = layer.parse_or("memory_mib", available.default_mib())?;

@@ -14,9 +14,6 @@ use crate::{phase1, settings};
 
 impl Layer {
     /// Reads a config file. Relative paths are resolved against the file's directory.
-    ///
-    /// # Errors
-    /// The file cannot be read, is not YAML, or contains unknown keys or the wrong kind of value.
     pub fn from_file(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let unreadable = |cause| ConfigError::Unreadable { path: name.clone(), cause };
@@ -36,9 +33,6 @@ impl Layer {
     }
 
     /// Parses the text of a configuration file. `path` is for error messages.
-    ///
-    /// # Errors
-    /// See [`Self::from_file`].
     pub fn from_yaml(path: &str, text: &str) -> Result<Self> {
         // Editors on Windows may write a byte order mark.
         let text = text.trim_start_matches('\u{feff}');

@@ -29,9 +29,6 @@ pub(super) struct NetworkSettings {
 
 impl NodeSettings {
     /// Returns the addresses of the node `id`, and where it looks for its cluster.
-    ///
-    /// # Errors
-    /// The settings contradict each other, or the others could not reach this node.
     pub(super) fn network(
         &self,
         layer: &Layer,

@@ -76,9 +76,6 @@ impl Layer {
     }
 
     /// Adds a `--set KEY=VALUE`.
-    ///
-    /// # Errors
-    /// `text` has no `=`, or its key is unknown or was given before.
     pub fn assignment(&mut self, text: &str) -> Result<()> {
         let at = Source::Flag("--set".to_owned());
         let Some((key, value)) = text.split_once('=') else {
@@ -89,9 +86,6 @@ impl Layer {
     }
 
     /// Adds a value from the source `at`.
-    ///
-    /// # Errors
-    /// The key is unknown, or was given before.
     pub fn insert(&mut self, at: Source, key: &str, text: &str) -> Result<()> {
         if let Some(earlier) = self.values.get(key) {
             let cause = format!("given twice; {} sets {:?}", earlier.source, earlier.text);
@@ -163,17 +157,11 @@ impl Layer {
 
     /// Returns what a command trusts by these settings: the CA and the node's certificate, as far
     /// as this host has them. Returns `None` if TLS is off. Blocks on the disk.
-    ///
-    /// # Errors
-    /// A path is empty, or the CA's file has no readable certificate.
     pub fn root_certs(&self) -> Result<Option<RootCerts>> {
         self.parse::<TlsSettings>()?.root_certs().map_err(|mismatch| self.locate(mismatch))
     }
 
     /// Parses the settings that `T` declares.
-    ///
-    /// # Errors
-    /// [`ConfigError::Value`] for the first invalid value.
     pub(super) fn parse<T: clap::Args>(&self) -> Result<T> {
         let group = T::augment_args(Command::new("serve"));
         // Clap's error does not have the id of its argument, so each setting is first parsed alone.
@@ -185,9 +173,6 @@ impl Layer {
     }
 
     /// Parses the setting `key`, which is `default` unless it is set.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
     pub(super) fn parse_or<T>(&mut self, key: &'static str, default: T) -> Result<T>
     where
         T: Display + Clone + Send + Sync + 'static,

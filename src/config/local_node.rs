@@ -380,9 +380,6 @@ pub fn last_saved() -> Option<LocalNode> {
 }
 
 /// Forgets the saved members that `is_gone` selects. Blocks on the disk.
-///
-/// # Errors
-/// A file cannot be deleted.
 pub fn forget(is_gone: impl Fn(&LocalNode) -> bool) -> io::Result<()> {
     let remembered = UserDirs::of_this_process().remembered();
     let mut gone = remembered.into_iter().filter(|(_, node)| is_gone(node));

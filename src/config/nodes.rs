@@ -72,9 +72,6 @@ fn parse_contact(text: &str) -> Result<Contact, String> {
 }
 
 /// Parses `HOST[:PORT][/RAFT_PORT],...`.
-///
-/// # Errors
-/// What is wrong with `text`.
 pub fn parse_contacts(text: &str) -> Result<Contacts, String> {
     text.split(',').map(parse_contact).collect()
 }
@@ -126,9 +123,6 @@ impl Endpoint {
 
     /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`. Either may be written as a
     /// URL.
-    ///
-    /// # Errors
-    /// What is wrong with `text`.
     pub fn parse_or(text: &str, default_port: u16) -> Result<Self, String> {
         let text = without_scheme(text).trim_end_matches('/');
         text.parse().or_else(|error| {
@@ -309,9 +303,6 @@ impl NodeList {
     }
 
     /// Derives the addresses of the node `id` and its peers. The list has that node, or is empty.
-    ///
-    /// # Errors
-    /// A listen address is invalid, or both are the same.
     pub(super) fn topology(
         mut self,
         id: &NodeName,

@@ -21,9 +21,6 @@ struct ListedNode {
 
 /// Rewrites `root` if it has the old form, and returns warnings about what it drops or changes.
 /// Keeps all other keys, so that an old file may have our settings too.
-///
-/// # Errors
-/// What is wrong with the old node list.
 pub(super) fn translate(root: &mut Mapping) -> Result<Vec<String>, String> {
     let list = root.get("nodes").and_then(Value::as_sequence);
     let list = list.filter(|list| list.iter().any(|node| node.get("id").is_some())).cloned();

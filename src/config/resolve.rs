@@ -136,9 +136,6 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// Returns the data directory that `environment` or its configuration file names, if there is one.
-///
-/// # Errors
-/// The configuration file cannot be read, or it is unclear which directory is meant.
 pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<PathBuf>> {
     let layers = read_layers(Layer::default(), None, environment)?;
     let layer = layers.environment.over(&layers.file);
@@ -155,9 +152,6 @@ pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<
 
 /// Reads the environment and the configuration file. `file` is the path from `--config`. Without
 /// it, `STEGCLUSTER_CONFIG` names the file.
-///
-/// # Errors
-/// The file cannot be read, or is not valid.
 pub fn read_layers(
     mut flags: Layer,
     file: Option<&Path>,
@@ -183,9 +177,6 @@ pub fn read_layers(
 }
 
 /// Merges the layers and checks the result.
-///
-/// # Errors
-/// A value is invalid, or inconsistent with another value.
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let mut layer = layers.flags.over(&layers.environment).over(&layers.file);
     let given: NodeSettings = layer.parse()?;

@@ -175,9 +175,6 @@ impl SavedSettings {
     }
 
     /// Saves `member`, and the restrictions of `config`, durably. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn save(
         datadir: &DataDir,
         config: &ServeConfig,

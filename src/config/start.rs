@@ -37,9 +37,6 @@ pub(super) struct Decision<'a> {
 }
 
 /// Decides what a start with `flags` does on the machine of `survey`.
-///
-/// # Errors
-/// The flags contradict each other, or a data directory.
 pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<Decision<'a>> {
     let (id, stored) = match &flags.node.data_dir {
         Some(setting) => choose_given_dir(flags, setting, survey)?,

@@ -277,9 +277,6 @@ impl Stored {
 
     /// Checks that `config` has every restriction that this directory has saved, or allows less
     /// protection.
-    ///
-    /// # Errors
-    /// [`DataDirError::LessProtection`].
     pub fn check_restrictions(&self, config: &ServeConfig) -> Result<(), DataDirError> {
         match self.binding_settings(&config.start) {
             Some(saved) if !config.settings.allow_less_protection => saved.check(config),

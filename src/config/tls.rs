@@ -42,9 +42,6 @@ impl TlsSettings {
     }
 
     /// Returns the files without opening them, or `None` if TLS is off.
-    ///
-    /// # Errors
-    /// Only some of the files are named.
     pub fn files(&self) -> Result<Option<TlsFiles>, Mismatch> {
         if *self == Self::default() {
             return Ok(None);

@@ -75,9 +75,6 @@ impl UserDirs {
     }
 
     /// Remembers that `start-over` has set `dir` aside. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The state directory cannot be written.
     pub fn remember_set_aside(&self, dir: &Path) -> std::io::Result<()> {
         let Some(state) = &self.state else { return Ok(()) };
         let links = state.join(SET_ASIDE_DIR);

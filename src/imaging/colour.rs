@@ -90,9 +90,6 @@ pub(super) fn cmyk_working_bytes(icc_profile: Option<&[u8]>) -> u64 {
 /// Converts 8-bit CMYK to sRGB in place, with the perceptual intent and black point compensation.
 /// 255 means full ink. An alpha sample may follow the inks. Without a usable CMYK profile, each ink
 /// absorbs one primary.
-///
-/// # Errors
-/// The profile's transform fails after it was built.
 pub(super) fn cmyk_to_srgb(
     raster: &mut Vec<u8>,
     alpha: bool,

@@ -51,9 +51,6 @@ impl<'a> CoverFile<'a> {
     }
 
     /// Like [`ImageFile::open`], but reuses the header of a cover from [`ProbedFile::as_cover`].
-    ///
-    /// # Errors
-    /// See [`ImageFile::open`].
     pub fn open(&self) -> Result<ImageFile<'a>, ImageError> {
         ImageFile::reopen(self.bytes, self.header)
     }
@@ -116,9 +113,6 @@ impl ImageInfo {
 }
 
 /// Parses the header of `image`, without decoding any pixels. May wait for a child process.
-///
-/// # Errors
-/// If the header is not valid.
 pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
     Ok(ImageFile::open(image)?.info())
 }
@@ -147,9 +141,6 @@ pub struct ProbedFile {
 
 impl ProbedFile {
     /// Like [`probe`], but keeps the header.
-    ///
-    /// # Errors
-    /// If the header is not valid.
     pub fn new(bytes: Bytes) -> Result<Self, ImageError> {
         let source = ImageFile::open(&bytes)?;
         let info = source.info();
@@ -183,17 +174,11 @@ impl ProbedFile {
     }
 
     /// Like [`ImageFile::open`], but reuses the header.
-    ///
-    /// # Errors
-    /// If the header was forgotten, and cannot be read again.
     pub fn open(&self) -> Result<ImageFile<'_>, ImageError> {
         ImageFile::reopen(&self.bytes, self.header.as_ref())
     }
 
     /// Decodes the upright image, for a caller that looks at it before it passes the file on.
-    ///
-    /// # Errors
-    /// See [`ImageFile::decode_upright`].
     pub fn decode_upright(&self) -> Result<DecodedFile<'_>, ImageError> {
         Ok(DecodedFile { file: self, upright: self.open()?.decode_upright()? })
     }
@@ -212,9 +197,6 @@ impl<'a> DecodedFile<'a> {
     }
 
     /// Opens the file so that [`ImageFile::decode_upright`] returns the image without decoding.
-    ///
-    /// # Errors
-    /// See [`ProbedFile::open`].
     pub fn open(self) -> Result<ImageFile<'a>, ImageError> {
         Ok(ImageFile { upright: Some(self.upright), ..self.file.open()? })
     }
@@ -280,9 +262,6 @@ impl<'a> ImageFile<'a> {
 
     /// Like [`Self::open`], but never starts a child process for a WebP. Use it only for a file
     /// that this process has encoded.
-    ///
-    /// # Errors
-    /// See [`Self::open`].
     pub fn open_trusted(file: &'a [u8]) -> Result<Self, ImageError> {
         match sniff(file)? {
             FileFormat::WebP => Self::open_with(file, FileFormat::WebP, Decoder::InProcess),
@@ -381,9 +360,6 @@ impl<'a> ImageFile<'a> {
 
     /// Returns a digest of the size, the orientation and the samples. Other metadata does not
     /// change it, and neither does the processor or a later version.
-    ///
-    /// # Errors
-    /// A PNG, a BMP or a GIF cannot be decoded. Other formats need not be.
     pub fn pixel_digest(self) -> Result<Digest, ImageError> {
         let shape = self.shape();
         let orientation = self.orientation().to_exif();
@@ -487,9 +463,6 @@ impl<'a> ImageFile<'a> {
 
     /// Decodes the samples as stored. Ignores the orientation, so that adding such a tag does
     /// not break extraction.
-    ///
-    /// # Errors
-    /// If the image data is corrupt or exceeds the memory limit.
     pub fn decode(self) -> Result<Image, ImageError> {
         cancel::checkpoint();
         let shape = self.shape();
@@ -508,9 +481,6 @@ impl<'a> ImageFile<'a> {
 
     /// Like [`Self::decode`], but applies the orientation. Covers need this, because a stego
     /// PNG has no orientation tag.
-    ///
-    /// # Errors
-    /// The image data is corrupt or exceeds the memory limit.
     pub fn decode_upright(self) -> Result<Image, ImageError> {
         if let Some(upright) = self.upright {
             return Ok(upright);
@@ -567,9 +537,6 @@ enum ReadMode<'a> {
 
 impl<'a> RowReader<'a> {
     /// Parses the header, without allocating the raster.
-    ///
-    /// # Errors
-    /// If the header is not valid.
     pub fn open(file: &'a [u8]) -> Result<Self, ImageError> {
         ImageFile::open(file).map(Self::new)
     }
@@ -591,9 +558,6 @@ impl<'a> RowReader<'a> {
 
     /// Returns the first `count` rows, or all if there are fewer, in the format of
     /// `Image::raster`.
-    ///
-    /// # Errors
-    /// If the requested part of the image cannot be decoded.
     pub fn rows(&mut self, count: u32) -> Result<&[u8], ImageError> {
         let row_bytes = self.shape.row_bytes();
         let len = count.min(self.shape.height) as usize * row_bytes;

@@ -43,9 +43,6 @@ impl LossyFormat {
 
     /// Returns the encoder with the highest useful quality whose file has at most about
     /// `bytes_max`. If there is none, returns the lowest acceptable quality.
-    ///
-    /// # Errors
-    /// See [`LossyEncoder::encode`].
     pub fn fit(self, image: &Image, bytes_max: Option<u64>) -> Result<LossyEncoder, ImageError> {
         const QUALITIES: [u8; 15] = [92, 90, 88, 86, 84, 82, 80, 77, 74, 70, 66, 62, 58, 54, 50];
         let encoder = |quality| LossyEncoder { format: self, quality };
@@ -68,9 +65,6 @@ impl LossyFormat {
 
 impl LossyEncoder {
     /// Encodes an 8-bit image with `metadata`. Needs up to 10 bytes of memory per pixel.
-    ///
-    /// # Errors
-    /// The image is too large for the format, or has an alpha channel that the format lacks.
     pub fn encode(self, image: &Image, metadata: &ImageMetadata) -> Result<Vec<u8>, ImageError> {
         let file = self.encode_samples(image)?;
         Ok(match self.format {

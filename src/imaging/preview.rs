@@ -20,9 +20,6 @@ pub struct Preview {
 
 impl Preview {
     /// Decodes `file`, and scales it down until no side exceeds `side_pixels_max`.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn new(file: &[u8], side_pixels_max: u32) -> Result<Self, ImageError> {
         let mut image = ImageFile::open(file)?.decode_upright()?;
         if let Some(background) = contrasting_background(&image) {

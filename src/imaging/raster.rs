@@ -56,9 +56,6 @@ impl Shape {
     }
 
     /// Returns the size of the raster.
-    ///
-    /// # Errors
-    /// If the image is empty or exceeds the limits.
     pub(super) fn raster_bytes(&self) -> Result<usize, ImageError> {
         let pixels = u64::from(self.width) * u64::from(self.height);
         if pixels == 0 {

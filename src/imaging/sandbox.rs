@@ -67,9 +67,6 @@ pub(crate) fn enter_and_check(output: impl AsFd, path: &Path) -> SandboxCheck {
 
 /// Makes Linux kill this process when the thread that started it ends. That thread must therefore
 /// wait for this process.
-///
-/// # Errors
-/// The parent has ended already, so nobody reads `output`.
 pub(crate) fn end_with_parent(output: impl AsFd) -> io::Result<()> {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 

@@ -47,9 +47,6 @@ pub fn enable(executable: PathBuf) {
 
 /// Returns the path of this program, for [`enable`]. On Linux, the path remains valid after a
 /// package upgrade has replaced the file.
-///
-/// # Errors
-/// If the operating system does not know the path.
 pub fn own_executable() -> io::Result<PathBuf> {
     let link = Path::new("/proc/self/exe");
     if link.exists() { Ok(link.to_owned()) } else { std::env::current_exe() }

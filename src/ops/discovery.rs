@@ -181,9 +181,6 @@ impl SeedServers {
 
     /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for
     /// a slow link to a configured server.
-    ///
-    /// # Errors
-    /// No server responds, or the seeds belong to different clusters.
     pub fn wait_for_cluster(&self) -> Result<Cluster, DiscoveryError> {
         let started = clock::now();
         let mut cluster = self.discover(STATUS_TIMEOUT);
@@ -552,9 +549,6 @@ impl Cluster {
     }
 
     /// Returns those [`Self::members`] that may get files, names, passphrases and tokens.
-    ///
-    /// # Errors
-    /// [`DiscoveryError::NotOwnNode`].
     pub fn trusted(&self) -> Result<Servers, DiscoveryError> {
         let members = self.members();
         let trusted = members.with_list(members.iter().filter(|it| it.is_trusted()).cloned());
@@ -572,9 +566,6 @@ impl Cluster {
     }
 
     /// Returns the trusted servers for records, `mark` and `trace`.
-    ///
-    /// # Errors
-    /// Those of [`Self::trusted`].
     pub fn ledger_servers(&self) -> Result<Servers, DiscoveryError> {
         let trusted = self.trusted()?;
         let seeds = trusted.filter(|server| self.seeds.iter().contains(server));
@@ -618,9 +609,6 @@ impl Cluster {
     }
 
     /// Returns the most authoritative status, after checking that all nodes are in one cluster.
-    ///
-    /// # Errors
-    /// No node sent a status, or the seeds lead to several clusters.
     pub fn status(&self) -> Result<&ClusterStatus, DiscoveryError> {
         let mut formed = self.nodes.iter().filter(|(_, status)| status.cluster_uuid.is_some());
         if let Some((first, ours)) = formed.next()
@@ -786,9 +774,6 @@ impl Cluster {
     }
 
     /// Like [`Self::admin_servers`], but only the trusted ones.
-    ///
-    /// # Errors
-    /// Those of [`Self::trusted`].
     pub fn private_admin_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.relays().into_iter().filter(|it| it.server.is_trusted()).collect();
         Ok(self.with_own_roots(self.readable(&self.trusted()?)).with_relays(relays))

@@ -13,9 +13,6 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Checks for a quorum with a linearizable read. Ignores all other errors. `on_slow_request` is
 /// called if the read is slow.
-///
-/// # Errors
-/// [`ClientError::NoQuorum`].
 pub fn require(
     servers: &Servers,
     stop: &StopSignal,

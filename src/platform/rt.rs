@@ -174,9 +174,6 @@ impl<Kind> Rt<Kind> {
 }
 
 /// Starts a thread that may block.
-///
-/// # Errors
-/// The thread cannot be started.
 #[cfg(not(feature = "simulation"))]
 pub fn start_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(work).map(drop)

@@ -115,9 +115,6 @@ pub struct SchedulerLimits {
 
 impl Scheduler {
     /// Starts the codec threads. `backlog` learns whether jobs wait.
-    ///
-    /// # Errors
-    /// A thread cannot be started.
     pub fn start(
         SchedulerLimits { memory_bytes, threads, queue_timeout }: SchedulerLimits,
         rt: &ClientRt,
@@ -158,9 +155,6 @@ impl Scheduler {
 
     /// Runs `job` on a codec thread, once that and `bytes` of memory are free. The job may shrink
     /// its [`Reservation`], and return it with the result.
-    ///
-    /// # Errors
-    /// See [`SchedulerError`].
     ///
     /// # Cancel safety
     /// Safe. A running job stops at its next checkpoint: see [`stegcluster_imaging::cancel`].

@@ -43,9 +43,6 @@ pub(crate) struct PixelCover {
 
 impl PixelCover {
     /// Decodes a cover and applies its EXIF orientation.
-    ///
-    /// # Errors
-    /// If the image cannot be decoded.
     pub fn open(mut source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let metadata = source.metadata();
         let losses = source.conversion_losses();

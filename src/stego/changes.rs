@@ -39,9 +39,6 @@ pub struct ChangeMap {
 }
 
 /// Returns where `stego` differs from `cover`, or `None` if their shapes differ.
-///
-/// # Errors
-/// If either image cannot be decoded.
 pub fn changes(
     cover: ImageFile<'_>,
     stego: ImageFile<'_>,

@@ -109,9 +109,6 @@ pub fn default_cover() -> &'static [u8] {
 
 /// Chooses the enlargement of a default cover, and the method and bits. `steps` is 0 if even the
 /// largest cover is too small.
-///
-/// # Errors
-/// If the method does not support the bits, or the cover's header is not valid.
 pub fn fit(cover: &[u8], needs: &CoverNeeds<'_>) -> Result<CoverFit> {
     let CoverNeeds { secret_bytes, name, encrypted, method, bits, format } = *needs;
     let method = method.or((format == OutputFormat::Jpeg).then_some(Method::Jpeg));
@@ -145,9 +142,6 @@ pub fn fit(cover: &[u8], needs: &CoverNeeds<'_>) -> Result<CoverFit> {
 
 /// Returns the number of steps that enlarges `cover` to the size of `image`, if any. `image` is an
 /// upright shape.
-///
-/// # Errors
-/// If the cover's header is not valid.
 pub fn steps_between(cover: &[u8], image: Shape) -> Result<Option<u32>> {
     let cover = ImageFile::open(cover)?.upright_shape();
     let sizes = (0..).map(|steps| (steps, enlarged(cover, steps)));
@@ -172,9 +166,6 @@ fn enlarged(mut shape: Shape, steps: u32) -> Shape {
 
 /// Returns `cover` enlarged by `steps`, as a PNG. The same input gives the same bytes on every
 /// node.
-///
-/// # Errors
-/// If the cover cannot be decoded.
 pub fn enlarge(cover: &[u8], steps: u32) -> Result<Bytes> {
     let mut image = ImageFile::open(cover)?.decode_upright()?;
     let shape = enlarged(image.shape, steps);

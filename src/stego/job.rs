@@ -85,9 +85,6 @@ impl Codec {
     /// Unlike that of [`Self::embed`], the result depends on `params.seed` with every method: `lsb`
     /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's
     /// hash then confirms no guess about the other parameters.
-    ///
-    /// # Errors
-    /// See [`Self::embed`] and [`embed_robust`].
     pub fn run(&self, job: EmbedJob, params: &EmbedParams<'_>) -> Result<EmbedOutcome> {
         let stego = match job.kind {
             EmbedKind::Robust => embed_robust(params)?,

@@ -321,9 +321,6 @@ pub fn default_method(encrypted: bool) -> Method {
 
 /// Selects the method for an embed. Without a passphrase, `jpeg` may later fall back to PNG output:
 /// see [`EmbedWarning`]. `prefers_jpeg` is [`defaults_to_jpeg`] for the cover.
-///
-/// # Errors
-/// If the method conflicts with `format`.
 fn method_for(
     prefers_jpeg: bool,
     method: Option<Method>,
@@ -416,9 +413,6 @@ pub fn safe_capacity(
 }
 
 /// Like [`safe_capacity`], for a file whose header was read already.
-///
-/// # Errors
-/// See [`safe_capacity`].
 pub fn safe_capacity_of_file(
     source: ImageFile<'_>,
     method: Option<Method>,

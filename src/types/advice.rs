@@ -34,9 +34,6 @@ pub enum Remedy {
 
 impl Remedy {
     /// Reads an optional remedy. One that only a later release knows counts as absent.
-    ///
-    /// # Errors
-    /// The input is malformed.
     pub fn deserialize_known<'de, D: Deserializer<'de>>(
         input: D,
     ) -> Result<Option<Self>, D::Error> {

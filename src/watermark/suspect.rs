@@ -25,17 +25,11 @@ pub struct SuspectImage {
 
 impl SuspectImage {
     /// Decodes an image file. Of a corrupt JPEG, decodes the parts that are intact.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn open(file: &[u8]) -> Result<Self, ImageError> {
         Self::from_file(ImageFile::open(file)?)
     }
 
     /// Like [`Self::open`], for a file whose header was read already.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>) -> Result<Self, ImageError> {
         let (image, chroma, mut warnings) = decode_with_chroma(source)?;
         warnings.extend(chroma.is_none().then_some(WatermarkWarning::ColoursNotCompared));
@@ -44,9 +38,6 @@ impl SuspectImage {
 
     /// Like [`Self::from_file`], but faster, because it drops the colours. Only a query with
     /// originals compares them.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn without_colours(source: ImageFile<'_>) -> Result<Self, ImageError> {
         let (image, warnings) = decode_for_detection(source)?;
         Ok(Self { warnings, ..Self::from_luma(shown_luma(image)) })
@@ -87,9 +78,6 @@ fn shown_luma(image: Image) -> Image {
 
 /// Like [`decode_for_detection`], and also returns the chroma, unless a JPEG is too corrupt for
 /// that.
-///
-/// # Errors
-/// The image cannot be decoded.
 pub(crate) fn decode_with_chroma(
     source: ImageFile<'_>,
 ) -> Result<(Image, Option<Chroma>, Vec<WatermarkWarning>), ImageError> {
@@ -116,9 +104,6 @@ pub(crate) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
 }
 
 /// Returns the upright image, or only its luma if the file stores that separately.
-///
-/// # Errors
-/// The image cannot be decoded.
 fn decode_for_detection(
     source: ImageFile<'_>,
 ) -> Result<(Image, Vec<WatermarkWarning>), ImageError> {

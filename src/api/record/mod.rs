@@ -186,9 +186,6 @@ impl Record {
     }
 
     /// Checks a record that comes from outside the cluster.
-    ///
-    /// # Errors
-    /// No node could have made this record.
     pub fn validate(&self) -> Result<(), InvalidRecord> {
         let require = |holds: bool, cause| {
             if holds { Ok(()) } else { Err(InvalidRecord { id: self.id.clone(), cause }) }

@@ -22,9 +22,6 @@ pub struct Program {
 impl Program {
     /// Describes this command's own binary. A server that chose the digest could make the line run
     /// anything.
-    ///
-    /// # Errors
-    /// The binary is unreadable.
     pub fn own() -> Result<Self> {
         let binary =
             std::fs::read(executable::path()).context("cannot read this command's binary")?;
@@ -42,9 +39,6 @@ impl Program {
 
 /// Returns the words that go before a `stegcluster` command, so that the line first installs
 /// `program` from one of `members`. The word `stegcluster` becomes the script's `$0`.
-///
-/// # Errors
-/// An address has a character that the shell would interpret.
 pub fn prefix(program: &Program, members: &[Contact], has_tls: bool) -> Result<String> {
     let scheme = if has_tls { "https://" } else { "" };
     let addresses = members.iter().map(|member| &member.http_addr);

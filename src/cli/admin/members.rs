@@ -173,9 +173,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Changes the members.
-///
-/// # Errors
-/// No server is reachable, or the change is rejected or times out.
 pub fn run(args: MembersArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
     let cluster = args.servers.cluster()?;

@@ -95,9 +95,6 @@ const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs,
     `stegcluster backup restore`, and repeat any recent erasure or key rotation.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
-///
-/// # Errors
-/// Recovery is unsafe, was not confirmed, or failed.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);

@@ -64,9 +64,6 @@ fn advice_for(package: &Package, step: impl Fn(NodeRef) -> Step) -> String {
 }
 
 /// Sets the data aside, and says where it is.
-///
-/// # Errors
-/// There is nothing to set aside, a node runs, or a directory cannot be renamed.
 pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
@@ -139,9 +136,6 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
 }
 
 /// Returns false if each of the `dirs` is missing or empty.
-///
-/// # Errors
-/// A directory cannot be read.
 fn has_data(dirs: &[PathBuf]) -> anyhow::Result<bool> {
     let mut has_data = false;
     for dir in dirs {

@@ -42,9 +42,6 @@ struct TransferOutput<'a> {
 }
 
 /// Requests the transfer and reports the result.
-///
-/// # Errors
-/// No server is reachable, or the transfer failed.
 pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
     let client = connect(args.servers.cluster()?.admin_servers()?, Duration::from_secs(10));
     require_quorum(&client)?;

@@ -121,9 +121,6 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 }
 
 /// Runs the benchmark and prints its report.
-///
-/// # Errors
-/// An input cannot be read, no node responds, or the report cannot be written.
 pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let report_file = args.report.open()?;
     let interrupt = interrupt::take_over();

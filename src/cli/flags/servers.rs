@@ -94,9 +94,6 @@ impl From<AuthArgs> for ServersArgs {
 
 impl AuthArgs {
     /// Combines the `configured` addresses with the token and CA from these flags.
-    ///
-    /// # Errors
-    /// The token is not valid, or the CA's certificate cannot be read.
     pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<SeedServers> {
         let ca = self.ca.as_deref().filter(|file| !file.as_os_str().is_empty());
         let roots = ca.map(RootCerts::read).transpose().context("--ca")?;
@@ -174,9 +171,6 @@ fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Serv
 impl ServersArgs {
     /// Returns the servers of `--servers`, or else of its variable. `--config` overrides that
     /// variable.
-    ///
-    /// # Errors
-    /// The variable is invalid.
     pub fn named(&self) -> anyhow::Result<Option<Servers>> {
         if self.servers.is_some() || self.config.is_some() {
             return Ok(self.servers.clone());
@@ -191,9 +185,6 @@ impl ServersArgs {
     }
 
     /// Returns the seeds from the flags, the environment or the config file.
-    ///
-    /// # Errors
-    /// The configuration file, the CA or the token cannot be read, or an address is invalid.
     pub fn seeds(&self) -> anyhow::Result<SeedServers> {
         let named = self.named()?;
         // A default file may describe another cluster than the one that the user has named.
@@ -206,26 +197,17 @@ impl ServersArgs {
     }
 
     /// Discovers the cluster. Waits briefly for a node that is starting.
-    ///
-    /// # Errors
-    /// The settings are invalid, no server responds, or the seeds belong to different clusters.
     pub fn cluster(&self) -> anyhow::Result<Cluster> {
         Ok(self.seeds()?.wait_for_cluster()?)
     }
 
     /// Returns a client that Ctrl-C cancels.
-    ///
-    /// # Errors
-    /// See [`Self::cluster`]. Or no node is trusted.
     pub fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
         Ok(connect(self.cluster()?.ledger_servers()?, timeout))
     }
 }
 
 /// Returns the servers for `mark` and `trace`. It prefers nodes with a quorum.
-///
-/// # Errors
-/// No node is trusted.
 pub fn watermark_servers(cluster: &Cluster) -> anyhow::Result<Servers> {
     Ok(cluster.prefer_quorum(&cluster.ledger_servers()?))
 }
@@ -250,9 +232,6 @@ pub fn connect(servers: Servers, timeout: Duration) -> Client {
 }
 
 /// Calls [`quorum::require`], and prints a note if the check is slow.
-///
-/// # Errors
-/// [`ClientError::NoQuorum`].
 pub fn require_quorum(client: &Client) -> Result<(), ClientError> {
     quorum::require(client.servers(), client.stop_signal(), output::show_slow_request)
 }
@@ -272,9 +251,6 @@ pub struct TargetArgs {
 
 impl TargetArgs {
     /// Starts `nodes` temporary nodes. Returns once they have formed a cluster.
-    ///
-    /// # Errors
-    /// The nodes could not be started.
     pub fn start_local(&self, nodes: usize, interrupt: &Interrupt) -> anyhow::Result<Target> {
         let mut fleet = Fleet::new(FleetConfig::new(nodes), &interrupt.forced)?;
         if self.keep {

@@ -39,9 +39,6 @@ pub struct CapacityArgs {
 }
 
 /// Prints the capacity of each cover.
-///
-/// # Errors
-/// The default cover cannot be measured.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let covers = &args.covers;
     // `None` selects the default cover.

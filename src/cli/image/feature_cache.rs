@@ -102,9 +102,6 @@ impl FeatureCache {
     }
 
     /// Deletes all files but the entries of `pixel_digests`.
-    ///
-    /// # Errors
-    /// A file remains.
     pub fn retain(&self, pixel_digests: &BTreeSet<Digest>) -> Result<()> {
         let Some(dir) = self.dir.as_ref().filter(|dir| dir.exists()) else { return Ok(()) };
         for path in files::list(dir)? {

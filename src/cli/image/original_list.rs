@@ -97,9 +97,6 @@ impl OriginalList {
     }
 
     /// Returns the entries, without any that are corrupt.
-    ///
-    /// # Errors
-    /// The list exists, and cannot be read.
     pub fn read(&self) -> Result<Vec<ListedOriginal>> {
         match fs::read(&self.file) {
             Ok(list) => {
@@ -111,9 +108,6 @@ impl OriginalList {
     }
 
     /// Adds the files that were `marked`, of which the last is the newest.
-    ///
-    /// # Errors
-    /// The list cannot be read or written.
     pub fn add(&self, marked: Vec<ListedOriginal>) -> Result<()> {
         let _lock = self.lock()?;
         let all = marked.into_iter().rev().chain(self.read()?);
@@ -122,9 +116,6 @@ impl OriginalList {
 
     /// Removes each path that has `name` as whole words, by the rule for titles. `cache` keeps only
     /// the entries of the other listed images, because the paths of its further entries are unknown.
-    ///
-    /// # Errors
-    /// The list or the cache cannot be read or written.
     pub fn forget(&self, name: &Recipient, cache: &FeatureCache) -> Result<ForgottenPaths> {
         let mut forgotten = ForgottenPaths::default();
         if self.read()?.is_empty() {

@@ -153,9 +153,6 @@ impl PassphraseSource<'_> {
     }
 
     /// Returns the passphrase for extracting.
-    ///
-    /// # Errors
-    /// The passphrase cannot be read, or is empty.
     pub fn for_extracting(self) -> Result<Passphrase> {
         match self {
             Self::File(file) => read(file),
@@ -185,9 +182,6 @@ fn read_for_embedding(file: &Path) -> Result<Passphrase> {
 }
 
 /// Reads a passphrase or a key from a file, or from standard input.
-///
-/// # Errors
-/// The file cannot be read, is empty or is too large.
 pub fn read(path: &Path) -> Result<Passphrase> {
     let context = || format!("cannot read {}", path.escaped());
     let file = open(path)?;
@@ -214,9 +208,6 @@ pub fn can_ask(stdin_has_image: bool) -> bool {
 }
 
 /// Asks for a passphrase. Returns `None` if the user types nothing.
-///
-/// # Errors
-/// The terminal failed, or the answer is too long or not UTF-8.
 pub fn ask(prompt: &str) -> Result<Option<Passphrase>> {
     match read_line(prompt)? {
         Some(line) if !line.is_empty() => Ok(Some(Passphrase::new(line.as_str().to_owned())?)),

@@ -31,9 +31,6 @@ pub struct ReaderArgs {
 }
 
 /// Writes the page.
-///
-/// # Errors
-/// This build lacks the reader, or the file cannot be written.
 pub fn run(args: &ReaderArgs) -> anyhow::Result<exit::Code> {
     let page = reader_page()?;
     let target = Destination::open(&args.out, args.force)?;

@@ -39,9 +39,6 @@ pub struct ForgetArgs {
 }
 
 /// Erases the name, and reports where it may remain.
-///
-/// # Errors
-/// The user declined, there is no quorum, or the request was rejected or interrupted.
 pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code> {
     let question = format!("This erases the name {} for ever. Continue?", args.recipient);
     anyhow::ensure!(

@@ -62,9 +62,6 @@ struct CommonArgs {
 }
 
 /// Runs the subcommand, and prints the keys.
-///
-/// # Errors
-/// No server accepted the request.
 pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
     match &args.command {
         KeysCommand::List { common, stale } => {

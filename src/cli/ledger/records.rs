@@ -149,9 +149,6 @@ const SIMILAR_NAMES_MAX: usize = 10;
 const SIMILAR_NAME_REQUESTS_MAX: usize = 50;
 
 /// Lists or shows records, or erases a name.
-///
-/// # Errors
-/// No server responded.
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let connect = || args.servers.client(Duration::from_secs(30));
     match args.action {

@@ -184,9 +184,6 @@ impl Destination {
     }
 
     /// Writes the whole result. A new file gets its directory too.
-    ///
-    /// # Errors
-    /// The write failed, or binary data would go to a terminal.
     pub fn write(&self, bytes: &[u8]) -> Result<()> {
         if !is_printable(bytes) {
             self.check_not_terminal()?;
@@ -203,9 +200,6 @@ impl Destination {
     }
 
     /// Creates a temporary file, in which a command can build a large result and check it.
-    ///
-    /// # Errors
-    /// No directory is writable.
     pub fn draft(&self) -> io::Result<NamedTempFile> {
         if self.is_stdout() {
             return files::pipe_buffer();

@@ -165,9 +165,6 @@ pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Co
 
 /// Asks `question` on the terminal. Returns false if the user does not agree, or if standard input
 /// is no terminal.
-///
-/// # Errors
-/// The terminal failed.
 pub fn confirm(question: &str) -> std::io::Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Ok(false);
@@ -179,18 +176,12 @@ pub fn confirm(question: &str) -> std::io::Result<bool> {
 }
 
 /// Returns `value` as pretty-printed JSON with a trailing newline.
-///
-/// # Errors
-/// The value cannot be serialized to JSON.
 fn json(value: &impl Serialize) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
 
 /// Returns the line of JSON about one `input` of a batch, with `fields`. Its `file` is the one that
 /// was `written`, or else the input.
-///
-/// # Errors
-/// The fields cannot be serialized to JSON.
 pub fn json_line(
     input: Option<&Path>,
     written: Option<&Path>,
@@ -209,9 +200,6 @@ pub fn json_line(
 }
 
 /// Prints `value`: as JSON if `as_json` is set, otherwise as the text that `render` returns.
-///
-/// # Errors
-/// The value cannot be serialized to JSON.
 pub fn emit<T: Serialize>(
     as_json: bool,
     value: &T,
@@ -222,9 +210,6 @@ pub fn emit<T: Serialize>(
 }
 
 /// Prints `value` if `as_json` is set. For a command that has printed its text already.
-///
-/// # Errors
-/// The value cannot be serialized to JSON.
 pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
     if as_json {
         write_result(Content::Json, &sanitize(&json(value)?));
@@ -233,9 +218,6 @@ pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
 }
 
 /// Parses the value of `--report`.
-///
-/// # Errors
-/// The file name does not end with `.html`.
 pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdio(&path) {

@@ -34,9 +34,6 @@ pub struct ReportArgs {
 
 impl ReportArgs {
     /// Opens the report's file before the run.
-    ///
-    /// # Errors
-    /// It cannot be written, or its directory does not exist.
     pub fn open(&self) -> anyhow::Result<ReportFile> {
         let Some(path) = &self.report else { return Ok(ReportFile(None)) };
         parent_dir(path).metadata().with_context(|| format!("cannot write {}", path.escaped()))?;
@@ -49,9 +46,6 @@ pub struct ReportFile(Option<Destination>);
 
 impl ReportFile {
     /// Writes the page that `html` returns, if a report is wanted.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn write(&self, html: impl FnOnce() -> String) -> anyhow::Result<()> {
         let Some(file) = &self.0 else { return Ok(()) };
         file.write(html().as_bytes())?;

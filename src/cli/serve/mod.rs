@@ -104,9 +104,6 @@ impl ProcessRole {
 }
 
 /// Runs the node, or prints its configuration.
-///
-/// # Errors
-/// The configuration is not valid, or the node failed.
 pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if process::is_process_1() {
         return process::supervise(process::Restart::Never);

@@ -74,9 +74,6 @@ struct StatusJson<'a> {
 }
 
 /// Prints the status once, or repeatedly with `--watch`.
-///
-/// # Errors
-/// The config file is invalid.
 pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let seeds = args.servers.seeds()?;
     let timeout = args.timeout;

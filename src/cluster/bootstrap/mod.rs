@@ -107,9 +107,6 @@ pub struct Bootstrap {
 
 impl Bootstrap {
     /// Loads what the data directory knows of its cluster's formation. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The data directory cannot be read.
     pub fn open(
         config: Arc<ServeConfig>,
         datadir: Arc<DataDir>,
@@ -147,9 +144,6 @@ impl Bootstrap {
 
     /// Erases the generated secret from the bootstrap config, so that it can never come back into
     /// use.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub async fn erase_secret(&self) -> Result<(), DataDirError> {
         self.update(|state| {
             if let Some(config) = &mut state.chosen {
@@ -185,9 +179,6 @@ pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
 
 /// Makes the node of this data directory the only founder of a new cluster. The node must be
 /// stopped. The change is durable when this function returns.
-///
-/// # Errors
-/// The disk failed.
 pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUuid, DataDirError> {
     let mut identity = datadir.identity();
     let cluster = ClusterUuid(clock::uuid_v4());

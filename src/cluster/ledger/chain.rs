@@ -24,9 +24,6 @@ pub(super) fn parse_link(link: &[u8]) -> Result<(Digest, RecordId), StoreError> 
 
 /// Returns the head that the ledger had when it contained `records` records. Returns `None` if it
 /// has fewer.
-///
-/// # Errors
-/// The store failed, or its data is corrupt.
 pub(super) fn head_at(
     reader: &dyn Reader,
     generation: u32,

@@ -53,9 +53,6 @@ pub(super) struct ExportTrailer {
 }
 
 /// Streams the ledger in `view` to `sink` as a Raft snapshot. Stops when `sink` returns false.
-///
-/// # Errors
-/// The store failed, or the ledger is corrupt.
 pub fn export(view: &dyn Reader, sink: Sink<'_>) -> Result<(), StoreError> {
     let state = LedgerState::load(view)?;
     let header = ExportHeader { format: FORMAT, state };
@@ -135,9 +132,6 @@ impl StagedLedger {
     }
 
     /// Returns true if the current ledger is a prefix of this one.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn extends_current(&self, reader: &dyn Reader) -> Result<bool, StoreError> {
         let current = LedgerState::load(reader)?;
         let is_kept = |key| self.state.watermark_keys.contains(key);
@@ -146,9 +140,6 @@ impl StagedLedger {
     }
 
     /// Returns a batch that makes this ledger current and deletes the previous one.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn install(self, reader: &dyn Reader) -> Result<Batch, StoreError> {
         let mut batch = Batch::default();
         let state = self.state;
@@ -177,9 +168,6 @@ pub struct Importer {
 
 impl Importer {
     /// Starts an import into a new generation.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn new(store: Arc<dyn Store>) -> Result<Self, StoreError> {
         let newest = load(&*store, Column::Meta, NEWEST_KEY, "the newest generation")?.unwrap_or(0);
         let current = LedgerState::load(&*store)?.generation;
@@ -280,9 +268,6 @@ impl Importer {
 }
 
 /// Deletes an imported ledger, unless it has become the current one.
-///
-/// # Errors
-/// The store failed.
 pub fn discard(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
     if LedgerState::load(store)?.generation == generation {
         return Ok(());
@@ -293,9 +278,6 @@ pub fn discard(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
 }
 
 /// Deletes partial imports left by a previous process. Must not run during an import.
-///
-/// # Errors
-/// The store failed.
 pub fn discard_unfinished(store: &dyn Store) -> Result<(), StoreError> {
     let next = LedgerState::load(store)?.generation + 1;
     let mut batch = Batch::default();

@@ -228,9 +228,6 @@ struct IndexProgress {
 impl Indexer {
     /// Adds the records that the index lacks, and returns the index of the whole `ledger`. Writes
     /// nothing, so it also works on a full disk.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn update(&self, ledger: &Ledger) -> Result<ImageIndex, StoreError> {
         let mut current = ImageIndex::default();
         self.view(ledger, &mut |_, _, index| {
@@ -261,9 +258,6 @@ impl Indexer {
     /// Adds up to one segment, and saves the segments that are full. Returns the index once it
     /// covers the whole `ledger`. A background task calls this, so that no request must wait for
     /// [`Self::update`].
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn step(&self, ledger: &Ledger) -> Result<ControlFlow<ImageIndex>, StoreError> {
         let mut progress = self.progress.lock();
         let mut flow = ledger.read(|view, state| progress.advance(view, state))?;

@@ -18,9 +18,6 @@ use crate::store::{Column, StoreError, try_scan};
 impl Ledger {
     /// Returns up to `limit` records that match `filter`, in descending order of time and then of
     /// id. Begins after the record `after`, which need not be in the ledger.
-    ///
-    /// # Errors
-    /// The store failed, or a record or the index is corrupt.
     pub fn list(
         &self,
         filter: &RecordFilter,

@@ -187,9 +187,6 @@ impl MembershipTable {
     }
 
     /// Returns the membership of `name` after `change`. A repeated change has no further effect.
-    ///
-    /// # Errors
-    /// See [`ChangeError`].
     pub fn after(&self, name: &NodeName, change: Change) -> Result<Membership, ChangeError> {
         use Membership::{Active, Invited, Removed};
         match (change, self.get(name)) {

@@ -32,18 +32,12 @@ impl Ledger {
     }
 
     /// Returns the record with this id.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn get(&self, id: &RecordId) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| get(view, state.generation, id))
     }
 
     /// Returns the record of the stego image with this SHA-256. If several match, the lowest id
     /// wins.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn by_stego_digest(&self, digest: &Digest) -> Result<Option<Record>, StoreError> {
         self.by_prefix(|generation| keys::digests(generation, digest))
     }
@@ -57,9 +51,6 @@ impl Ledger {
 
     /// Returns up to `limit` records after the id `after`, ordered by id, and the total record
     /// count.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn page(&self, after: Option<&RecordId>, limit: usize) -> Result<Page, StoreError> {
         self.read(|view, state| {
             let mut from = keys::records(state.generation);
@@ -80,25 +71,16 @@ impl Ledger {
     }
 
     /// Returns the head of the hash chain.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn head(&self) -> Result<ChainHead, StoreError> {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
     /// Returns the record `id` of the test run `run`, if there is one.
-    ///
-    /// # Errors
-    /// The store cannot be read.
     pub fn test_record(&self, run: &RecordId, id: &RecordId) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| test_runs::get(view, state.generation, run, id))
     }
 
     /// Returns up to `limit` records of a test run after the id `after`, ordered by id.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn test_records(
         &self,
         run: &RecordId,
@@ -109,58 +91,37 @@ impl Ledger {
     }
 
     /// Returns the number of records of each test run.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn test_runs(&self) -> Result<BTreeMap<RecordId, u64>, StoreError> {
         self.read(|view, state| test_runs::counts(view, state.generation))
     }
 
     /// Returns the cluster's data format version, which every member supports.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn format(&self) -> Result<u32, StoreError> {
         self.read(|_, state| Ok(state.format()))
     }
 
     /// Returns true if somebody could now join with an invitation.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn has_open_invitation(&self) -> Result<bool, StoreError> {
         let table = LedgerState::load(&*self.store)?.members;
         Ok(table.is_some_and(|table| table.has_open_invitation()))
     }
 
     /// Returns the watermark keys. New watermarks use the first one.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn watermark_keys(&self) -> Result<Vec<WatermarkKey>, StoreError> {
         Ok(LedgerState::load(&*self.store)?.watermark_keys)
     }
 
     /// Returns the record at this position of the hash chain, counted from 1.
-    ///
-    /// # Errors
-    /// The store failed, or it lacks the record.
     pub fn at(&self, position: u64) -> Result<Record, StoreError> {
         self.read(|view, state| Ok(record_at(view, state.generation, position)?.1))
     }
 
     /// Returns the record with this watermark.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn by_watermark(&self, watermark: WatermarkId) -> Result<Option<Record>, StoreError> {
         self.by_prefix(|generation| keys::watermark_prefix(generation, watermark))
     }
 
     /// Returns the active key, and each retired key that marked a recorded copy.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn keys_in_use(&self) -> Result<Vec<WatermarkKey>, StoreError> {
         self.read(|view, state| {
             let mut all = state.watermark_keys.iter().cloned();
@@ -176,9 +137,6 @@ impl Ledger {
     }
 
     /// Returns false if this cluster certainly made `record` itself.
-    ///
-    /// # Errors
-    /// The store failed.
     pub fn may_be_restored(&self, record: &Record) -> Result<bool, StoreError> {
         self.read(|_, state| Ok(Some(record.time_ms) <= state.restored_until_ms))
     }

@@ -44,9 +44,6 @@ impl Applier<'_> {
 impl Ledger {
     /// Replaces each record from the solo mode of an earlier version by its retry, if this ledger
     /// has one. A restore then finds it present. Call this before proposing `records`.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn replace_retried(&self, records: &mut [Record]) -> Result<(), StoreError> {
         self.store.view(&mut |reader| {
             let generation = LedgerState::load(reader)?.generation;
@@ -62,9 +59,6 @@ impl Ledger {
 
     /// Erases the fields of `records` that this ledger has erased. Call this before proposing
     /// them, because the log would otherwise put the names back on every disk.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn repeat_erasures(&self, records: &mut [Record]) -> Result<(), StoreError> {
         self.store.view(&mut |reader| {
             let LedgerState { generation, erasures, .. } = LedgerState::load(reader)?;

@@ -57,9 +57,6 @@ const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {
     /// Loads the state, or returns the default for an empty store.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
     }
@@ -97,9 +94,6 @@ impl LedgerState {
     }
 
     /// Returns true if this ledger begins with the records of a ledger that has this `head`.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn extends(&self, reader: &dyn Reader, head: ChainHead) -> Result<bool, StoreError> {
         Ok(head_at(reader, self.generation, head.records)? == Some(head))
     }

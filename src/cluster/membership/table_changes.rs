@@ -107,18 +107,12 @@ impl Members {
 
     /// Lets a node called `name` join, even if no member lists it or it was removed. This lasts
     /// until the node joins or is removed.
-    ///
-    /// # Errors
-    /// See [`MembersError`].
     pub async fn add(&self, name: &NodeName) -> Result<(), MembersError> {
         self.commit_invite(self.leader().await?, name, None).await
     }
 
     /// Like [`Self::add`], but returns an invitation with which one node gets the cluster secret
     /// within `validity`. That node replaces a member called `name`, which must not run.
-    ///
-    /// # Errors
-    /// See [`MembersError`].
     pub async fn invite(
         &self,
         name: &NodeName,
@@ -156,9 +150,6 @@ impl Members {
 
     /// Removes the node `name`, or withdraws its invitation, and waits until Raft has dropped it.
     /// The node need not respond.
-    ///
-    /// # Errors
-    /// See [`MembersError`].
     ///
     /// # Cancel safety
     /// Safe: a removal that has begun is finished by this leader or by a later one.

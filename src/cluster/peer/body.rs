@@ -38,9 +38,6 @@ pub struct BudgetExhausted;
 impl BudgetShare {
     /// Makes the share cover `bytes` of buffered data. Never waits, because requests that each hold
     /// a part would wait for each other.
-    ///
-    /// # Errors
-    /// See [`BudgetExhausted`].
     pub fn resize(&mut self, bytes: usize) -> Result<(), BudgetExhausted> {
         let Some(held) = &mut self.0 else { return Ok(()) };
         let needed = bytes.saturating_sub(PEER_BODY_FREE_BYTES);
@@ -68,9 +65,6 @@ pub(super) enum BodyError {
 
 /// Returns the content of `body`. Copies each chunk as it arrives: a chunk of one byte keeps a
 /// whole read buffer alive, so a list of chunks could take thousands of times `bytes_max`.
-///
-/// # Errors
-/// See [`BodyError`].
 pub(super) async fn read_body<B>(
     body: B,
     bytes_max: usize,

@@ -85,9 +85,6 @@ impl LocalPeer {
     }
 
     /// Parses and validates the envelope of an incoming message.
-    ///
-    /// # Errors
-    /// See [`EnvelopeError`].
     pub fn read_envelope(&self, headers: &HeaderMap) -> Result<Envelope, EnvelopeError> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let wire = text(WIRE).and_then(|wire| wire.parse().ok());

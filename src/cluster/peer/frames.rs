@@ -44,9 +44,6 @@ pub enum FrameError {
 }
 
 /// Returns `message` as a frame.
-///
-/// # Errors
-/// The message cannot be serialized.
 pub fn encode_frame(message: &impl Serialize) -> Result<Bytes, serde_json::Error> {
     let mut line = vec![b' '; PREFIX_BYTES];
     serde_json::to_writer(&mut line, message)?;

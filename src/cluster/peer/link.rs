@@ -458,9 +458,6 @@ impl Link {
 
     /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
     /// for each chunk sent or received, and `on_received` with each chunk of the response.
-    ///
-    /// # Errors
-    /// See [`PeerError`].
     pub async fn call_streaming<A: DeserializeOwned>(
         &self,
         path: &str,
@@ -510,9 +507,6 @@ impl Link {
     }
 
     /// Sends a GET request and returns the response, whose body stays open until the peer stops.
-    ///
-    /// # Errors
-    /// See [`PeerError`].
     pub async fn open_watch(
         &self,
         path: &str,

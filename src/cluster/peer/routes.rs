@@ -47,9 +47,6 @@ pub struct RequestBody {
 impl RequestBody {
     /// Reads and parses a message for a route with this `access`. The returned share stands for the
     /// message's memory, so keep it as long as the message.
-    ///
-    /// # Errors
-    /// The body is too large, too slow, corrupt, or not a `Q`.
     pub async fn json<Q: DeserializeOwned>(
         self,
         access: Access,
@@ -310,9 +307,6 @@ impl hyper::service::Service<Request<Incoming>> for PeerService {
 }
 
 /// Returns a response with `value` and its checksum.
-///
-/// # Errors
-/// `value` cannot be serialized.
 pub fn json_response<A: Serialize>(value: &A) -> Result<PeerResponse, Rejection> {
     let json = serde_json::to_vec(value).map_err(|error| Rejection {
         status: StatusCode::INTERNAL_SERVER_ERROR,

@@ -84,9 +84,6 @@ impl Link {
 impl StreamSender {
     /// Sends `frame` after all earlier ones.
     ///
-    /// # Errors
-    /// The connection is closed.
-    ///
     /// # Cancel safety
     /// If cancelled, the frame may or may not be sent.
     pub async fn send(&self, frame: Bytes) -> Result<(), PeerError> {
@@ -100,9 +97,6 @@ impl StreamSender {
 
 impl StreamReceiver {
     /// Returns the next response, or `None` if the peer has closed the stream.
-    ///
-    /// # Errors
-    /// The connection broke, one of its ends has moved, or the response cannot be read.
     ///
     /// # Cancel safety
     /// Safe: a response that has arrived is kept for the next call.
@@ -132,9 +126,6 @@ impl StreamReceiver {
     }
 
     /// Like [`Self::recv`], but fails after the [extended](Link::extended) `timeout`.
-    ///
-    /// # Errors
-    /// [`PeerError::Timeout`], or like [`Self::recv`].
     pub async fn recv_within<A: DeserializeOwned>(
         &mut self,
         timeout: Duration,

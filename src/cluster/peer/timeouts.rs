@@ -132,9 +132,6 @@ impl Link {
     }
 
     /// Runs `rpc` until it ends or this node stops. For requests that have a task of their own.
-    ///
-    /// # Errors
-    /// [`PeerError::Unreachable`] if this node stops, or the error of `rpc`.
     pub async fn until_stop<T>(
         &self,
         rpc: impl Future<Output = Result<T, PeerError>>,

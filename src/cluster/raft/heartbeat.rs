@@ -40,9 +40,6 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// Sends `request`, and returns its response if that arrives within `timeout`. Otherwise
     /// returns a response to an earlier heartbeat that has not been returned yet.
-    ///
-    /// # Errors
-    /// This heartbeat failed, or there is no such response.
     pub async fn send(
         &mut self,
         link: Link,

@@ -74,9 +74,6 @@ impl MatchFinder {
 
     /// Returns a request with the entries that the follower lacks, to be sent in place of `probe`.
     /// Returns `None` unless the logs agree at a recent entry.
-    ///
-    /// # Errors
-    /// The follower did not respond within `timeout`.
     pub async fn first_request(
         &self,
         link: &Link,

@@ -59,9 +59,6 @@ pub struct DurableState {
 
 impl LogStore {
     /// Opens the log, and checks that no entry is missing. Blocks while it reads the disk.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
     pub fn open(rt: RaftRt, store: Arc<dyn Store>, writer: LogWriter) -> Result<Self, StoreError> {
         let purged = load(&*store, Column::Meta, PURGED_KEY, "the purge position")?;
         let last = last_entry(&*store, purged)?;
@@ -85,9 +82,6 @@ impl LogStore {
 
     /// Stores `entry` durably, if this node has never had an entry or a snapshot. Raft must not be
     /// running yet.
-    ///
-    /// # Errors
-    /// The store failed.
     pub(super) async fn append_if_new(&self, entry: Entry) -> Result<(), StoreError> {
         let LogCache { last: None, committed: None, .. } = *self.cache.lock() else {
             return Ok(());

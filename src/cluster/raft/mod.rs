@@ -184,9 +184,6 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 
 impl Consensus {
     /// Starts Raft from the stored state, and publishes every new view on `views`.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub async fn start(
         ctx: RaftContext,
         views: watch::Sender<Arc<LeaderView>>,
@@ -355,9 +352,6 @@ impl Consensus {
 
     /// Commits a command on a majority of the voters, applies it and returns its outcome. Only the
     /// leader can do this.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         let mut outcomes = self.propose_all([command]).await;
         outcomes.pop().unwrap_or_else(|| Err(ProposeError::Stopped("no outcome".into())))
@@ -390,9 +384,6 @@ impl Consensus {
 
     /// Returns the log index that a node must apply before it serves a linearizable read. A quorum
     /// first confirms that this node is still the leader: see `reads`.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
         #[cfg(feature = "simulation")]
         if mutation::is_active(Bug::ReadWithoutIndex) && self.view().is_leader() {
@@ -414,9 +405,6 @@ impl Consensus {
     }
 
     /// Waits until this node has applied `index`.
-    ///
-    /// # Errors
-    /// Raft stopped before this node had applied `index`.
     ///
     /// # Cancel safety
     /// Safe: it only waits.

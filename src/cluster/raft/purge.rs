@@ -17,9 +17,6 @@ fn stopped(cause: impl ToString) -> ProposeError {
 
 impl Consensus {
     /// Returns the index of the last entry that the stored ledger contains.
-    ///
-    /// # Errors
-    /// The store failed.
     pub async fn applied_index(&self) -> Result<u64, StoreError> {
         let store = Arc::clone(&self.ctx.store);
         let state = self.rt().blocking(move || AppliedState::load(&*store)).await?;
@@ -28,9 +25,6 @@ impl Consensus {
 
     /// Deletes all applied entries from the log, and returns the last index. A follower that lacks
     /// them then needs a snapshot. Cancel-safe.
-    ///
-    /// # Errors
-    /// Raft has stopped, or the store failed.
     pub async fn purge_log(&self) -> Result<u64, ProposeError> {
         let index = self.applied_index().await.map_err(stopped)?;
         let trigger = self.raft.trigger();

@@ -114,9 +114,6 @@ fn is_quorum(membership: &StoredMembership, nodes: &BTreeSet<u64>) -> bool {
 
 /// Calls `read` in the Raft task. Unlike openraft's `with_raft_state`, this logs no error if the
 /// future is dropped, as it is when a peer disconnects.
-///
-/// # Errors
-/// Raft has stopped.
 pub(super) async fn read_raft_state<T: Send + 'static>(
     raft: &Raft,
     read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,

@@ -78,9 +78,6 @@ fn members(stored: &StoredState) -> Vec<Member> {
 }
 
 /// Reads the node's state. Changes nothing.
-///
-/// # Errors
-/// The store failed, or its data is corrupt.
 pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
     let stored = load_state(reader)?;
     let last_log = position(stored.last.as_ref());
@@ -97,9 +94,6 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
 
 /// Returns true if the members still depend on the commands of format 3, which this version
 /// ignores.
-///
-/// # Errors
-/// The store failed, or its data is corrupt.
 pub fn has_old_membership(reader: &dyn Reader) -> Result<bool, StoreError> {
     let stored = load_state(reader)?;
     let is_old = |entry: &Entry| {
@@ -110,9 +104,6 @@ pub fn has_old_membership(reader: &dyn Reader) -> Result<bool, StoreError> {
 
 /// Returns the changes that apply every entry of the log and make `me` the only member. The caller
 /// must write them as one synced batch. The saved vote stays, so that no term is used twice.
-///
-/// # Errors
-/// The store failed, or the log is empty.
 pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
     let stored = load_state(reader)?;
     let members = members(&stored);

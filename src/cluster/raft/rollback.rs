@@ -138,9 +138,6 @@ pub struct RollbackGuard {
 impl RollbackGuard {
     /// Loads the checkpoint history and records this process start. The caller must fsync the
     /// returned batch before using the guard. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The store failed, or is corrupt.
     pub fn open(
         cluster: ClusterUuid,
         me: RaftId,
@@ -285,9 +282,6 @@ impl RollbackGuard {
     }
 
     /// Writes the peers' checkpoints whenever they change. Cancel-safe.
-    ///
-    /// # Errors
-    /// The writer has stopped.
     pub async fn persist(&self, writer: &LogWriter) -> Result<(), StoreError> {
         let mut changes = self.history.subscribe();
         let mut synced_starts = Vec::new();

@@ -110,9 +110,6 @@ pub struct NodeContext {
 
 impl Replica {
     /// Creates all parts. Starts nothing yet. May block on the disk.
-    ///
-    /// # Errors
-    /// The data directory cannot be read.
     pub fn open(
         config: &ServeConfig,
         rt: RaftRt,
@@ -277,9 +274,6 @@ impl Replica {
     }
 
     /// Bootstraps or joins a cluster, then runs until `stop` is cancelled or a fatal error occurs.
-    ///
-    /// # Errors
-    /// See [`NodeError`].
     pub fn run<'a>(&'a self, stop: &'a CancellationToken) -> BoxFuture<'a, Result<(), NodeError>> {
         // An async fn is compiled in the crate that awaits it, and this one contains all of
         // openraft. The box keeps that code in this crate, so that it is compiled once.
@@ -464,9 +458,6 @@ impl Replica {
     }
 
     /// Stops Raft after it has written its queued entries.
-    ///
-    /// # Errors
-    /// The disk did not finish the writes in time.
     pub async fn shutdown(&self) -> Result<(), NodeError> {
         let Some(consensus) = self.consensus.get() else { return Ok(()) };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, consensus.shutdown()).await.is_ok() {

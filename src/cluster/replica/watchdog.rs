@@ -31,9 +31,6 @@ struct Watchdog {
 
 /// Starts the watchdog, which runs until the runtime stops. If a stalled write forces an exit, the
 /// receiver gets the duration of the stall.
-///
-/// # Errors
-/// The thread cannot be started.
 pub fn start(replica: Replica, consensus: Consensus) -> io::Result<oneshot::Receiver<Duration>> {
     let rt = replica.rt.clone();
     let limits = HealthLimits::from_timings(&replica.config.timings);

@@ -70,9 +70,6 @@ struct WriterThread {
 
 impl LogWriter {
     /// Starts the thread. It exits when the last clone is dropped and everything is written.
-    ///
-    /// # Errors
-    /// The operating system could not start a thread.
     pub fn start(store: Arc<dyn Store>, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         let (jobs, receiver) = mpsc::channel(LOG_WRITER_QUEUE_MAX);
         let progress = Arc::<Mutex<WriteProgress>>::default();
@@ -133,9 +130,6 @@ impl LogWriter {
 
     /// Queues a write and waits until it is durable.
     ///
-    /// # Errors
-    /// The disk failed, or the writer has stopped.
-    ///
     /// # Cancel safety
     /// A queued write completes even if this future is dropped.
     pub async fn write_and_wait(&self, batch: Batch) -> Result<()> {
@@ -149,9 +143,6 @@ impl LogWriter {
     }
 
     /// Queues a write without an fsync of its own. It becomes durable with the next durable write.
-    ///
-    /// # Errors
-    /// The writer has stopped.
     pub async fn write_buffered(&self, batch: Batch) -> Result<()> {
         self.jobs.send(WriteJob { batch, ..WriteJob::default() }).await.map_err(|_| stopped())
     }

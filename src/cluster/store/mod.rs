@@ -146,9 +146,6 @@ impl Batch {
     }
 
     /// Puts `value` as JSON. `what` names it in the error.
-    ///
-    /// # Errors
-    /// The value cannot be written as JSON.
     pub fn put_json<T: Serialize>(
         &mut self,
         column: Column,
@@ -220,15 +217,9 @@ pub type TryVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>> + '
 /// Read access. Each call sees a consistent state. All calls may block on the disk.
 pub trait Reader {
     /// Returns the value of `key`, or `None` if it does not exist.
-    ///
-    /// # Errors
-    /// The disk failed or a block is corrupt.
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>>;
 
     /// Visits the keys in `from..to` in ascending order.
-    ///
-    /// # Errors
-    /// The disk failed or a block is corrupt.
     fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()>;
 }
 
@@ -242,58 +233,37 @@ pub trait Store: Reader + Send + Sync + 'static {
     fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()>;
 
     /// Calls `read` with a snapshot of the store, which later writes do not change.
-    ///
-    /// # Errors
-    /// Returns the error from `read`.
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()>;
 
     /// Rewrites the store's files without the values that were deleted or overwritten before this
     /// call. Returns false if a running [`Self::view`] still needs them. A store without files has
     /// nothing to do.
-    ///
-    /// # Errors
-    /// The disk failed.
     fn compact(&self) -> Result<bool> {
         Ok(true)
     }
 
     /// Returns the most free space that [`Self::compact`] needs, in bytes.
-    ///
-    /// # Errors
-    /// The disk failed.
     fn compaction_bytes(&self) -> Result<u64> {
         Ok(0)
     }
 
     /// Checks that a restart would find the store's files. A store without files always passes.
-    ///
-    /// # Errors
-    /// [`StoreError::Missing`]
     fn check_files(&self) -> Result<()> {
         Ok(())
     }
 }
 
 /// Returns `value` as JSON. `what` names it in the error.
-///
-/// # Errors
-/// Serialization failed.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| StoreError::corrupt(what, error))
 }
 
 /// Parses a stored JSON value. `what` names it in the error.
-///
-/// # Errors
-/// `json` is not a valid `T`, so the data is corrupt.
 pub fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T> {
     serde_json::from_slice(json).map_err(|error| StoreError::corrupt(what, error))
 }
 
 /// Reads a value that [`Batch::put_json`] wrote.
-///
-/// # Errors
-/// The store failed, or its data is corrupt.
 pub fn load<T: DeserializeOwned>(
     reader: &dyn Reader,
     column: Column,
@@ -304,9 +274,6 @@ pub fn load<T: DeserializeOwned>(
 }
 
 /// Like [`Reader::scan`], but the first error from `visit` ends the scan and is returned.
-///
-/// # Errors
-/// The scan failed, or `visit` did.
 pub fn try_scan(
     reader: &dyn Reader,
     column: Column,

@@ -85,9 +85,6 @@ impl Submitter {
     /// Commits `record` through the leader, retrying under the same id for up to
     /// [`SUBMIT_TIMEOUT`]. Call this in its own task, so that a client's disconnect does not cancel
     /// it.
-    ///
-    /// # Errors
-    /// See [`SubmitError`].
     pub async fn put(&self, record: Record) -> Result<Receipt, SubmitError> {
         // A follower only forwards the record, so it does not need its own disk.
         self.retry(SUBMIT_TIMEOUT, false, |leader| {
@@ -99,18 +96,12 @@ impl Submitter {
 
     /// Commits idempotent `commands` in order, and returns one outcome for each. A leader change
     /// can commit only a prefix, and the retry sends them all again, so the order always holds.
-    ///
-    /// # Errors
-    /// See [`SubmitError`].
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, SubmitError> {
         self.retry(SUBMIT_TIMEOUT, false, |leader| leader.propose(&commands)).await
     }
 
     /// Waits until this node's ledger holds everything that was acknowledged anywhere
     /// before the call (ReadIndex, Raft dissertation section 6.4), within [`READ_TIMEOUT`].
-    ///
-    /// # Errors
-    /// See [`SubmitError`].
     ///
     /// # Cancel safety
     /// Safe: it has no side effects.
@@ -137,9 +128,6 @@ impl Submitter {
     }
 
     /// Deletes the records of a test run, and returns their number.
-    ///
-    /// # Errors
-    /// See [`SubmitError`].
     pub async fn end_test_run(&self, run: RecordId) -> Result<u64, SubmitError> {
         self.retry(SUBMIT_TIMEOUT, false, |leader| leader.end_test_run(run.clone())).await
     }

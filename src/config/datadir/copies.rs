@@ -24,9 +24,6 @@ pub const START_OVER_INFIX: &str = ".old-";
 
 /// Returns the absolute paths of all old copies of the store that still exist: quarantine
 /// directories, and copies that `recover` made. Blocks on the disk.
-///
-/// # Errors
-/// The data directory cannot be read.
 pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let data_dir = data_dir.canonicalize()?;
     let mut copies = BTreeSet::from_iter(quarantine::list(&data_dir)?);
@@ -47,9 +44,6 @@ pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
 /// Returns the directories that `start-over` has set aside beside `data_dir`, the `others`, and the
 /// copies that `recover` made of them. They may have this ledger or an unrelated one. Blocks on the
 /// disk.
-///
-/// # Errors
-/// One of these directories, or their parent, cannot be read.
 pub fn set_aside_dirs(data_dir: &Path, others: Vec<PathBuf>) -> io::Result<BTreeSet<PathBuf>> {
     let data_dir = data_dir.canonicalize()?;
     let own = data_dir.file_name().unwrap_or_default().to_string_lossy();
@@ -120,9 +114,6 @@ fn unused_path(data_dir: &Path, infix: &str) -> PathBuf {
 
 /// Copies a locked data directory durably to the new, private directory `to`, which [`old_copies`]
 /// then lists.
-///
-/// # Errors
-/// `to` exists, or a disk failed.
 pub fn copy(data_dir: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(to)?;
     let to = to.canonicalize()?;

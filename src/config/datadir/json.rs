@@ -24,9 +24,6 @@ pub(super) fn load_value(path: &Path) -> Result<Option<Value>> {
 
 /// Reads a JSON file of a data directory that need not be open. Returns `None` if there is no such
 /// file.
-///
-/// # Errors
-/// The file cannot be read, is corrupt, or does not contain a `T`.
 pub fn load_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let value = load_value(path)?;
     value.map(|value| decode_json(path, value)).transpose()

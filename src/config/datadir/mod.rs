@@ -132,18 +132,12 @@ impl DataDir {
     }
 
     /// Writes a durable corruption marker. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn mark_corrupt(path: &Path, cause: &str) -> Result<()> {
         quarantine::mark_corrupt(path, cause)
     }
 
     /// Deletes the corruption marker, so that the node starts with its data again. Blocks on the
     /// disk.
-    ///
-    /// # Errors
-    /// There is no marker, or the disk failed.
     pub fn unmark_corrupt(&self) -> Result<()> {
         let marker = self.path.join(MARKER_FILE);
         std::fs::remove_file(&marker).map_err(io_error("delete", &marker))?;
@@ -157,9 +151,6 @@ impl DataDir {
     }
 
     /// Removes the corruption marker. Call this once the new store exists. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn clear_marker(&self) -> Result<()> {
         let mut marker = self.marker.lock();
         if let Some(marker) = &*marker {
@@ -171,9 +162,6 @@ impl DataDir {
 
     /// Reads the directory's `identity.json` without locking or changing anything. Returns `None`
     /// if there is no such file.
-    ///
-    /// # Errors
-    /// The file has a newer format, is corrupt, or cannot be read.
     pub fn peek(path: &Path) -> Result<Option<Identity>> {
         let json = load_value(&path.join(IDENTITY_FILE))?;
         json.map(|json| parse_identity(path, json)).transpose()
@@ -185,9 +173,6 @@ impl DataDir {
     }
 
     /// Records that this data is from before the other members joined. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn mark_outdated(&self) -> Result<()> {
         self.save(OUTDATED_FILE, &self.identity())
     }
@@ -224,9 +209,6 @@ impl DataDir {
     }
 
     /// Reads a file that [`Self::save`] wrote. Returns `None` if there is no such file.
-    ///
-    /// # Errors
-    /// The file cannot be read, is corrupt, or does not contain a `T`.
     pub fn load<T: DeserializeOwned>(&self, file: &str) -> Result<Option<T>> {
         load_json(&self.path.join(file))
     }
@@ -242,9 +224,6 @@ impl DataDir {
 
     /// Saves the cluster secret, as encoded by [`stegcluster_platform::auth::SecretText::to_file`].
     /// Blocks on the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn save_secret(&self, secret: &[u8]) -> Result<()> {
         let path = self.path.join(SECRET_FILE);
         let failed = io_error("write", &path);
@@ -264,9 +243,6 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
 
 /// Checks that `dir`, the secret in it and `secret_file` belong to this user or to root. Another
 /// owner could have chosen the secret, and could read the ledger. Blocks on the disk.
-///
-/// # Errors
-/// [`DataDirError::OtherUser`].
 pub fn reject_other_user(dir: &Path, secret_file: Option<&Path>) -> Result<()> {
     let user = rustix::process::getuid().as_raw();
     let secret = dir.join(SECRET_FILE);

@@ -37,9 +37,6 @@ pub(super) struct CorruptionMarker {
 }
 
 /// Writes a durable corruption marker, unless one exists.
-///
-/// # Errors
-/// The disk failed.
 pub(super) fn mark_corrupt(dir: &Path, cause: &str) -> Result<(), DataDirError> {
     let identity: Option<Identity> = load_json(&dir.join(IDENTITY_FILE)).unwrap_or_default();
     // A node that has rejoined needs a new marker, because its new database is corrupt too.
@@ -108,9 +105,6 @@ pub struct QuarantinedDir {
 
 impl QuarantinedDir {
     /// Locks the directory, and marks it with `cause` if it is not marked yet.
-    ///
-    /// # Errors
-    /// The directory is locked or is not a data directory, or the disk failed.
     pub fn open(path: &Path, cause: &str) -> Result<Self, DataDirError> {
         let lock = files::open_dir(path)?;
         mark_corrupt(path, cause)?;
@@ -141,25 +135,16 @@ impl QuarantinedDir {
     }
 
     /// Returns the number of earlier corruption incidents on this disk.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn incidents(&self) -> Result<usize, DataDirError> {
         list(&self.path).map(|subdirs| subdirs.len()).map_err(io_error("read", &self.path))
     }
 
     /// Returns true if this disk had too many incidents to rejoin again.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn has_too_many_incidents(&self) -> Result<bool, DataDirError> {
         Ok(!self.has_new_id() && self.incidents()? >= INCIDENTS_MAX)
     }
 
     /// Saves the node's new identity durably in the marker.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn set_new_identity(&mut self, identity: Identity) -> Result<(), DataDirError> {
         let marker = CorruptionMarker { rejoin: Some(identity), ..self.marker.clone() };
         save_json(&self.path, MARKER_FILE, &marker)?;

@@ -74,9 +74,6 @@ pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
 
 /// Decodes all coefficients of a JPEG stream, which is part of a file in `format`. Returns the
 /// width and the height.
-///
-/// # Errors
-/// If the stream is corrupt, has more than `pixels_max` pixels, or uses a rare coding process.
 pub(super) fn check(
     format: FileFormat,
     stream: &[u8],

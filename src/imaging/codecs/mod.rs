@@ -102,9 +102,6 @@ impl Metadata {
 }
 
 /// Parses the header and the metadata of a file that is not a PNG.
-///
-/// # Errors
-/// If the header is corrupt, or describes a variant that we cannot decode.
 pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
     let mut header = match format {
         FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),
@@ -132,9 +129,6 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
 
 /// Returns the samples of the first frame, in the format of `Image::raster`. The caller must first
 /// check the result of [`read_header`] against the limits.
-///
-/// # Errors
-/// If the data is corrupt, or uses a feature that we cannot decode.
 pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageError> {
     match format {
         FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),

@@ -54,9 +54,6 @@ enum Samples {
 
 impl Frame {
     /// Decodes an HEVC intra frame from an Annex B stream.
-    ///
-    /// # Errors
-    /// If the stream is corrupt or unsupported, or the frame has more than `pixels_max` pixels.
     pub fn from_hevc(stream: &[u8], pixels_max: u64) -> Result<Self, ImageError> {
         let options =
             DecodeOptions { max_pixels: pixels_max, verify_hash: true, skip_loop_filters: false };
@@ -83,9 +80,6 @@ impl Frame {
     }
 
     /// Decodes the highest layer of an AV1 temporal unit.
-    ///
-    /// # Errors
-    /// If the data is corrupt, or the frame has more than `pixels_max` pixels.
     pub fn from_av1(data: Vec<u8>, pixels_max: u64) -> Result<Self, ImageError> {
         let corrupt = |error| ImageError::corrupt(FileFormat::Avif, format!("AV1 data: {error}"));
         if data.is_empty() {

@@ -87,9 +87,6 @@ impl<'a> BitReader<'a> {
     }
 
     /// Returns where and how the data ends.
-    ///
-    /// # Errors
-    /// The decoder read past the end of the data.
     pub fn finish(self) -> Result<IntervalEnd, JpegError> {
         self.check_end()?;
         let bits_used = self.bits_used();

@@ -92,17 +92,11 @@ pub(super) struct ParsedFile {
 
 impl ParsedFile {
     /// Parses all segments and decodes all scans.
-    ///
-    /// # Errors
-    /// The file is not a JPEG, is corrupt or unsupported, or exceeds `pixels_max`.
     pub fn read(bytes: &[u8], pixels_max: u64, mode: ParseMode) -> Result<ParsedFile, JpegError> {
         Parser::run(bytes, pixels_max, mode)?.finish()
     }
 
     /// Parses the segments up to the first scan, and returns the frame header.
-    ///
-    /// # Errors
-    /// As for [`Self::read`], or the first component is not full-resolution luma.
     pub fn read_luma_header(bytes: &[u8]) -> Result<FrameHeader, JpegError> {
         let parser = Parser::run(bytes, u64::MAX, ParseMode::Header)?;
         let frame = parser.frame.ok_or(JpegError::Truncated)?;

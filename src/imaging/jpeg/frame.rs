@@ -124,9 +124,6 @@ pub(super) struct ScanComponent {
 
 impl FrameHeader {
     /// Parses the body of an SOF segment. Rejects images with more than `pixels_max` pixels.
-    ///
-    /// # Errors
-    /// The header is invalid or unsupported, or the image is too large.
     pub fn read(header: &[u8], progressive: bool, pixels_max: u64) -> Result<Self, JpegError> {
         const INVALID: JpegError = JpegError::Corrupt("the frame header is invalid");
         let &[precision, h1, h0, w1, w0, count, ref list @ ..] = header else {
@@ -191,9 +188,6 @@ impl FrameHeader {
     }
 
     /// Checks that the first component is full-resolution luma. See `ParsedFile::declares_luma`.
-    ///
-    /// # Errors
-    /// The first component is not luma, or is subsampled.
     pub fn check_luma(&self, declares_luma: Option<bool>) -> Result<(), JpegError> {
         let all = &self.components;
         let is_luma = match all.len() {
@@ -238,9 +232,6 @@ impl FrameHeader {
     /// Visits the blocks of `mcus` in scan order. `visit` receives an index into `scan.components`
     /// and the block's index within that component. Visible blocks are indexed first, in row-major
     /// order; padding blocks follow.
-    ///
-    /// # Errors
-    /// The first error that `visit` returns.
     #[inline(always)]
     pub fn for_each_block<E>(
         &self,

@@ -19,9 +19,6 @@ pub(super) struct HuffmanTable {
 
 impl HuffmanTable {
     /// Parses a table at the start of `bytes`. Also returns the number of bytes consumed.
-    ///
-    /// # Errors
-    /// The table is truncated, or its code lengths are invalid.
     pub fn read(bytes: &[u8]) -> Result<(HuffmanTable, usize), JpegError> {
         const INVALID: JpegError = JpegError::Corrupt("a Huffman table is invalid");
         let lengths = *bytes.first_chunk::<16>().ok_or(INVALID)?;

@@ -96,9 +96,6 @@ pub struct Jpeg {
 
 impl Jpeg {
     /// Parses a baseline, extended sequential or progressive JPEG. Adds a missing EOI marker.
-    ///
-    /// # Errors
-    /// If the file is corrupt, uses another coding process, or has more than `pixels_max` pixels.
     pub fn read(bytes: &[u8], pixels_max: u64) -> Result<Jpeg, JpegError> {
         let mut file = ParsedFile::read(bytes, pixels_max, ParseMode::Strict)?;
         let component = &file.frame.components[0];

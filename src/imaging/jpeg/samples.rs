@@ -44,9 +44,6 @@ pub struct Planes {
 
 /// Like [`decode_luma`], and also decodes the chroma. Needs [`coefficient_bytes`] of memory, and
 /// one more byte per pixel.
-///
-/// # Errors
-/// See [`decode_luma`].
 pub fn decode_planes(file: &[u8], pixels_max: u64) -> Result<Planes, JpegError> {
     let mut file = ParsedFile::read(file, pixels_max, ParseMode::Tolerant)?;
     file.frame.check_luma(file.declares_luma)?;
@@ -108,9 +105,6 @@ impl Jpeg {
     /// Adds a delta to each luma sample and returns the new file. `change` receives a row index and
     /// a row, and overwrites it with the deltas in grey levels. Quantisation may round small deltas
     /// away.
-    ///
-    /// # Errors
-    /// See [`Self::luma_image`].
     pub fn with_changes(
         &self,
         mut change: impl FnMut(usize, &mut [f32]),

@@ -45,9 +45,6 @@ impl Segment {
 
 /// Checks the file against [`JPEG_SCANS_MAX`] and [`JPEG_TABLE_BYTES_MAX`]. Ignores all other
 /// errors: the decoder reports them.
-///
-/// # Errors
-/// Says which limit the file exceeds.
 pub(crate) fn check_limits(file: &[u8]) -> Result<(), String> {
     let mut scans = 0;
     let mut table_bytes = 0;

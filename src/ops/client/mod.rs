@@ -379,9 +379,6 @@ impl Client {
     /// missing may seal the keys with `secret`.
     ///
     /// This is an admin request. It uses the node's admin token if `server` runs on this host.
-    ///
-    /// # Errors
-    /// The request fails, the connection breaks, or `sink` cannot be written.
     pub fn ledger(
         &self,
         server: &Server,

@@ -224,9 +224,6 @@ pub struct Servers {
 
 impl Servers {
     /// Creates a list without credentials, dropping duplicates.
-    ///
-    /// # Errors
-    /// [`ParseServerError::None`] if `servers` is empty.
     pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ParseServerError> {
         let list = dedup(servers);
         if list.is_empty() {

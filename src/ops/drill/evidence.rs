@@ -13,9 +13,6 @@ use crate::fleet::Fleet;
 
 /// Writes the evidence to a new directory in `parent` and returns its path. The data of local
 /// nodes is kept in place, at the path in `nodes-dir.txt`.
-///
-/// # Errors
-/// The directory cannot be written.
 pub fn save(parent: &Path, run: &DrillRun, mut fleet: Option<&mut Fleet>) -> io::Result<PathBuf> {
     if let Some(fleet) = &mut fleet {
         // Keep the nodes' data even if writing the evidence fails.

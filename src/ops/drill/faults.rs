@@ -62,9 +62,6 @@ impl FromStr for FaultKind {
 }
 
 /// Parses a list such as `crash,term`, or `all`.
-///
-/// # Errors
-/// The list contains an unknown fault.
 pub fn parse_faults(text: &str) -> Result<Vec<FaultKind>, String> {
     let mut faults = Vec::new();
     for name in text.split(',').map(str::trim) {

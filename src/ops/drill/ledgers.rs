@@ -6,9 +6,6 @@ use stegcluster_api::ledger_check::LedgerDump;
 use crate::client::{Client, Server, TestRun};
 
 /// Reads each node's local copy of `run`. The reads are linearizable, so each copy is up to date.
-///
-/// # Errors
-/// A node cannot be read.
 pub(super) fn read_all(client: &Client, run: &TestRun) -> Result<Vec<LedgerDump>, String> {
     client.servers().iter().map(|server| read(client, server, run)).collect()
 }

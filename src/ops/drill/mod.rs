@@ -219,9 +219,6 @@ fn summarise(
 }
 
 /// Injects the plan's first fault into the leader, without load, and measures the failover.
-///
-/// # Errors
-/// The fault could not be injected or healed.
 pub fn fail_over(
     servers: &Servers,
     plan: &DrillPlan,

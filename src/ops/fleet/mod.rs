@@ -114,9 +114,6 @@ pub struct Fleet {
 
 impl Fleet {
     /// Chooses ports and creates the directory. Starts no node yet.
-    ///
-    /// # Errors
-    /// The number of nodes is invalid, no ports are free, or the directory cannot be created.
     pub fn new(config: FleetConfig, stop: &StopSignal) -> Result<Self, FleetError> {
         if !(1..=NODES_MAX).contains(&config.nodes) {
             return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
@@ -216,17 +213,11 @@ impl Fleet {
     }
 
     /// Starts every node that is not running.
-    ///
-    /// # Errors
-    /// See [`Fleet::start`].
     pub fn start_all(&mut self) -> Result<(), FleetError> {
         (0..self.nodes.len()).try_for_each(|index| self.start(index))
     }
 
     /// Starts node `index`. Does nothing if the node is running.
-    ///
-    /// # Errors
-    /// The binary cannot be run, or the log file cannot be opened.
     pub fn start(&mut self, index: usize) -> Result<(), FleetError> {
         if self.nodes[index].process.is_some() {
             return Ok(());
@@ -239,9 +230,6 @@ impl Fleet {
     }
 
     /// Kills node `index` with SIGKILL, and waits until the process is gone.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn kill(&mut self, index: usize) -> Result<(), FleetError> {
         let node = &mut self.nodes[index];
         let mut process = node.process.take().ok_or(FleetError::NotRunning(node.name.clone()))?;
@@ -274,9 +262,6 @@ impl Fleet {
     }
 
     /// Stops node `index` with SIGTERM, and kills it after `timeout`. Returns true for exit code 0.
-    ///
-    /// # Errors
-    /// The node is not running.
     pub fn stop(&mut self, index: usize, timeout: Duration) -> Result<bool, FleetError> {
         self.terminate(index);
         self.await_exit(index, timeout)
@@ -314,9 +299,6 @@ impl Fleet {
     }
 
     /// Waits until all nodes run as one cluster with one leader.
-    ///
-    /// # Errors
-    /// See [`Fleet::wait`].
     pub fn wait_formed(&mut self, timeout: Duration, stop: &StopSignal) -> Result<(), FleetError> {
         self.wait("all nodes to follow one leader", timeout, stop, is_stable).map(|_| ())
     }

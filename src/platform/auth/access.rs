@@ -63,9 +63,6 @@ const WARNING_KEY: &str = "tokens";
 impl AccessControl {
     /// Reads the operator's tokens from `file`, if given, and writes the local token into the
     /// locked `data_dir`. Blocks on the disk.
-    ///
-    /// # Errors
-    /// See [`AccessError`].
     pub fn open(
         file: Option<&Path>,
         data_dir: &Path,
@@ -84,9 +81,6 @@ impl AccessControl {
     }
 
     /// Checks that [`Self::open`] would accept the tokens in `file`. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`AccessError::Tokens`].
     pub fn check_file(file: &Path) -> Result<(), AccessError> {
         read_at_start(file).map(drop)
     }

@@ -26,9 +26,6 @@ pub struct RootCerts {
 
 impl RootCerts {
     /// Trusts the CAs or self-signed certificates in `file`, and no others.
-    ///
-    /// # Errors
-    /// The file cannot be read, or holds no certificate.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         Ok(Self { authorities: read_chain(file)?, pinned: Vec::new() })
     }

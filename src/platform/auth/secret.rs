@@ -111,9 +111,6 @@ impl SecretFile {
 impl ClusterSecret {
     /// Reads a secret that an operator wrote to replace another one. It must be one word, so that
     /// it cannot be confused with a generated `cluster.secret`, even with a corrupt one.
-    ///
-    /// # Errors
-    /// The file cannot be read, or has another format.
     pub fn read_line(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
         let line = bytes.trim_ascii();
@@ -130,9 +127,6 @@ impl ClusterSecret {
     }
 
     /// Reads the secret with this fingerprint from a [`SecretFile`].
-    ///
-    /// # Errors
-    /// The file cannot be read, or does not have this secret.
     pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
         let matching = match SecretFile::read(file) {
             Ok(read) => read.secrets().find(|it| it.fingerprint() == fingerprint).cloned(),
@@ -212,9 +206,6 @@ impl fmt::Debug for SecretText {
 
 impl SecretText {
     /// Reads a file that contains the result of [`Self::to_file`].
-    ///
-    /// # Errors
-    /// The file cannot be read, or is corrupt.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         Self::from_file(&super::read(file)?).ok_or_else(|| {
             let cause = "it is corrupt; copy it from the data directory of another member, or from \
@@ -236,9 +227,6 @@ impl SecretText {
 
     /// Writes the file again if it is missing, or if one of its two copies of the secret is
     /// corrupt.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn repair(&self, file: &Path) -> std::io::Result<()> {
         if std::fs::read(file).is_ok_and(|bytes| bytes == self.to_file()) {
             return Ok(());
@@ -310,17 +298,11 @@ impl NoiseHandshake {
     }
 
     /// Processes the peer's handshake message.
-    ///
-    /// # Errors
-    /// See [`WrongSecret`].
     pub fn read_message(&mut self, message: &[u8; Self::MESSAGE_BYTES]) -> Result<(), WrongSecret> {
         self.0.read_message(message, &mut []).map(drop).map_err(|_| WrongSecret)
     }
 
     /// Returns the connection's keys. Call it after both messages.
-    ///
-    /// # Errors
-    /// One of the two messages is missing.
     pub fn finish(self) -> Result<NoiseCipher, WrongSecret> {
         self.0.into_transport_mode().map(NoiseCipher).map_err(|_| WrongSecret)
     }

@@ -54,9 +54,6 @@ impl ConnLimiter {
 
     /// Acquires a permit for a connection or stream from the `remote` address, or else from the own
     /// machine.
-    ///
-    /// # Errors
-    /// A limit is reached.
     pub fn acquire(&self, remote: Option<IpAddr>) -> Result<ConnPermit, ConnLimitError> {
         let total_max = self.shared.total_max;
         let mut counts = self.shared.counts.lock();

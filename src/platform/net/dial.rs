@@ -67,9 +67,6 @@ impl From<HandshakeError> for DialError {
 }
 
 /// Opens a TCP connection to `addr` (`HOST:PORT`). Returns it with the address that accepted it.
-///
-/// # Errors
-/// See [`DialError`].
 pub async fn connect(
     addr: &str,
     class: TrafficClass,
@@ -143,9 +140,6 @@ impl Connection {
 
 /// Opens an HTTP/1.1 connection to a peer, after the handshake that `auth` requires. Connecting and
 /// the handshake may each take `timeout`. `on_reset` runs if the peer resets the idle connection.
-///
-/// # Errors
-/// See [`DialError`].
 pub async fn http(
     rt: &RaftRt,
     addr: &str,

@@ -56,9 +56,6 @@ impl Drop for LookupSlot {
 
 /// Returns the addresses of `addr` (`HOST:PORT`), in the order that the system prefers. There is at
 /// least one. Blocks until the name servers respond or time out, and while too many others run.
-///
-/// # Errors
-/// The name is unknown, or no name server responds.
 pub fn lookup(addr: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(literal) = addr.parse() {
         return Ok(vec![literal]);

@@ -58,9 +58,6 @@ pub async fn listen(addr: SocketAddr, role: &'static str) -> Result<TcpListener,
 ///
 /// A socket inherited from the parent process is already listening. Its connections wait in the
 /// accept queue instead.
-///
-/// # Errors
-/// Like [`listen`].
 pub async fn reserve(addr: SocketAddr, role: &'static str) -> Result<ReservedPort, ListenError> {
     let socket = match inherited(addr) {
         Some(socket) => Ok(socket),
@@ -248,9 +245,6 @@ fn inherited(_addr: SocketAddr) -> Option<BoundSocket> {
 }
 
 /// Opens a port for a child process, which takes it over in [`reserve`].
-///
-/// # Errors
-/// The address is in use, or does not belong to this machine.
 #[cfg(not(feature = "simulation"))]
 pub fn open_for_child(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = bind_socket(addr)?;

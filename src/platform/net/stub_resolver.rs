@@ -21,9 +21,6 @@ const MDNS_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// Returns the addresses of `host`. The list is empty if the name is unknown. Blocks.
-///
-/// # Errors
-/// No name server responds.
 pub fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     let listed = find_in_hosts(&fs::read_to_string("/etc/hosts").unwrap_or_default(), host);
     if !listed.is_empty() {

@@ -98,9 +98,6 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 ///
 /// Lines of the levels INFO and WARN are held back until [`release`]. So a start that is refused
 /// prints only its reason, and no warning that has nothing to do with it.
-///
-/// # Errors
-/// The filter does not parse, or logging was started before.
 pub fn init(format: LogFormat, filter: LogFilter<'_>, colour: bool) -> Result<(), String> {
     let queue = STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr())));
     queue.hold();
@@ -148,9 +145,6 @@ fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
 }
 
 /// Returns the subscriber that [`init`] installs, but with any `queue`.
-///
-/// # Errors
-/// The filter does not parse.
 pub fn subscriber(
     format: LogFormat,
     filter: LogFilter<'_>,

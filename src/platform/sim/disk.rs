@@ -178,27 +178,18 @@ async fn io_delay(host: IpAddr, divisor: u64) {
 }
 
 /// Checks that the current process's disk works.
-///
-/// # Errors
-/// A disk failure is injected.
 pub fn check() -> io::Result<()> {
     let failing = process::try_host().is_some_and(|host| with(host, |disk| disk.failing));
     if failing { Err(io::Error::other("input/output error (simulated)")) } else { Ok(()) }
 }
 
 /// Reads a small file from the current process's disk. Returns `None` if there is none.
-///
-/// # Errors
-/// A disk failure is injected.
 pub fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     check()?;
     Ok(with(process::host(), |disk| disk.files.get(path).cloned()))
 }
 
 /// Replaces a whole small file. The file is durable once this returns.
-///
-/// # Errors
-/// A disk failure is injected.
 pub fn replace_file(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
     check()?;
     with(process::host(), |disk| disk.files.insert(path.to_owned(), bytes));

@@ -314,9 +314,6 @@ pub struct TcpStream {
 impl TcpStream {
     /// Connects to `addr`, which must be an IP address and a port.
     ///
-    /// # Errors
-    /// `addr` is invalid, or the connection is refused.
-    ///
     /// # Cancel safety
     /// Cancel-safe.
     pub async fn connect(addr: String) -> io::Result<Self> {
@@ -352,9 +349,6 @@ impl TcpStream {
     }
 
     /// Returns the local IP address, with port 0.
-    ///
-    /// # Errors
-    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok((address(self.read.lock().to.0), 0).into())
     }
@@ -536,9 +530,6 @@ pub struct TcpListener {
 
 impl TcpListener {
     /// Listens on `addr`. The wildcard address stands for the current host.
-    ///
-    /// # Errors
-    /// The port is in use.
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
         let backlog: Arc<Mutex<Backlog>> = Arc::default();
         let host = if addr.ip().is_unspecified() { process::host() } else { addr.ip() };
@@ -554,17 +545,11 @@ impl TcpListener {
     }
 
     /// Returns the bound address.
-    ///
-    /// # Errors
-    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.addr)
     }
 
     /// Waits for the next connection.
-    ///
-    /// # Errors
-    /// Never fails.
     ///
     /// # Cancel safety
     /// Safe: a connection stays in the backlog until it is taken.

@@ -152,18 +152,12 @@ impl Fields {
     }
 
     /// Takes a required field.
-    ///
-    /// # Errors
-    /// The field is missing.
     pub fn required(&mut self, name: &str) -> Result<Bytes, HttpError> {
         let bytes = self.take(name).map(|field| field.bytes);
         bytes.ok_or_else(|| HttpError::BadRequest(format!("the field `{name}` is missing")))
     }
 
     /// Takes an optional text field.
-    ///
-    /// # Errors
-    /// The field is not valid UTF-8.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, HttpError> {
         let Some(Field { bytes, .. }) = self.take(name) else { return Ok(None) };
         String::from_utf8(bytes.into())
@@ -173,9 +167,6 @@ impl Fields {
 
     /// Returns a field, parsed as `T`. An empty field counts as missing. So does one of
     /// [`NULL_SPELLINGS`], unless it is a valid `T`: a recipient may be called "None".
-    ///
-    /// # Errors
-    /// The field does not parse.
     pub fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, HttpError> {
         let Some(text) = self.text(name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
         match text.parse() {
@@ -186,9 +177,6 @@ impl Fields {
     }
 
     /// Like [`Self::parsed`], for a boolean in any of the spellings of [`Flag`].
-    ///
-    /// # Errors
-    /// The field is not a boolean.
     pub fn flag(&mut self, name: &str) -> Result<Option<bool>, HttpError> {
         Ok(self.parsed(name)?.map(|Flag(value)| value))
     }

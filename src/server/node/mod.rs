@@ -102,9 +102,6 @@ pub enum ServeError {
 
 /// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If its data is corrupt, it
 /// restarts itself and rejoins the cluster as a new member.
-///
-/// # Errors
-/// See [`ServeError`].
 pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     let stop = CancellationToken::new();
     let signalled = stop.clone();

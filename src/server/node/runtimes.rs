@@ -42,9 +42,6 @@ struct OwnedRuntimes {
 
 impl Runtimes {
     /// Starts the runtimes.
-    ///
-    /// # Errors
-    /// The threads cannot be started.
     pub fn start() -> std::io::Result<Self> {
         let raft = Builder::new_multi_thread()
             .worker_threads(raft_threads())

@@ -63,9 +63,6 @@ pub struct NodeCredentials {
 
 impl NodeCredentials {
     /// Reads the certificate and the secret that `config` names.
-    ///
-    /// # Errors
-    /// A file cannot be read or is invalid.
     pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
         let tls = config.tls.clone().map(Tls::read).transpose()?;
         config.settings.tokens.as_deref().map(AccessControl::check_file).transpose()?;

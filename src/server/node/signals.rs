@@ -11,9 +11,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Calls `stop` for each signal that stops the node, and `on_sighup` for each SIGHUP that does not.
 /// Both are called on other threads. Call this function only once.
-///
-/// # Errors
-/// The handlers could not be installed.
 pub fn on_stop(
     stop: impl Fn() + Clone + Send + 'static,
     on_sighup: impl Fn() + Send + 'static,

@@ -11,9 +11,6 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// Polls the free space, for the node's health and the gauge `disk_free_bytes`, until the node
 /// stops. Uses a thread, because `statvfs` may hang on a stuck disk.
-///
-/// # Errors
-/// The thread cannot be started.
 pub fn watch_free_space(replica: &Replica) -> std::io::Result<()> {
     let metrics = Arc::clone(&replica.metrics);
     let disk = replica.disk.clone();

@@ -88,9 +88,6 @@ fn durable_manifest(path: &Path, known: Option<&(String, u64)>) -> Option<(Strin
 }
 
 /// Reads the newest valid [`DurableSeq`] from `path`. Returns `None` if there is no file.
-///
-/// # Errors
-/// The file cannot be read, or it has no valid slot.
 pub fn read(path: &Path) -> Result<Option<DurableSeq>> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
@@ -147,9 +144,6 @@ pub struct SeqFile {
 impl SeqFile {
     /// Replaces the file by a new one with the current number of writes. This is durable once the
     /// function returns.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub fn open(path: &Path, writes: u64) -> Result<Self> {
         let failed = |error: io::Error| StoreError::from_io(path, &error);
         let manifest = durable_manifest(path, None);

@@ -48,9 +48,6 @@ struct CurrentLog {
 
 impl FileWatch {
     /// Starts watching the store in `dir`, which must be open for writing.
-    ///
-    /// # Errors
-    /// A file cannot be opened.
     pub fn new(dir: &Path) -> io::Result<Self> {
         let (number, path) = numbered_files(dir, "log")?.pop().ok_or(io::ErrorKind::NotFound)?;
         Ok(Self {
@@ -61,9 +58,6 @@ impl FileWatch {
     }
 
     /// Checks that a restart would find the last write. This usually takes one `stat` call.
-    ///
-    /// # Errors
-    /// [`StoreError::Missing`]
     pub fn check_last_write(&self) -> Result<()> {
         let mut log = self.log.lock();
         if log.check_length().is_ok_and(|has_grown| has_grown) {
@@ -73,9 +67,6 @@ impl FileWatch {
     }
 
     /// Checks the directory, the log, the manifest and the sequence file.
-    ///
-    /// # Errors
-    /// [`StoreError::Missing`]
     pub fn check_all(&self) -> Result<()> {
         {
             let mut log = self.log.lock();
@@ -169,9 +160,6 @@ impl CurrentLog {
 }
 
 /// Checks that `file` exists.
-///
-/// # Errors
-/// [`StoreError::Missing`]
 pub fn require(file: &Path) -> Result<()> {
     if is_absent(file) { Err(StoreError::Missing { file: file.to_owned() }) } else { Ok(()) }
 }

@@ -187,9 +187,6 @@ impl RocksStore {
     }
 
     /// Opens the store in `dir` read-only, and changes nothing.
-    ///
-    /// # Errors
-    /// The store does not exist, is unreadable, or is corrupt.
     pub fn open_read_only(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
     }

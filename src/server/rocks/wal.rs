@@ -153,9 +153,6 @@ fn check(
 
 /// Checks that no fragment in `dir` has a recycled-log type. RocksDB hangs if such a fragment
 /// follows normal ones.
-///
-/// # Errors
-/// Such a fragment exists.
 pub fn check_types(dir: &Path) -> Result<()> {
     let failed = |error| StoreError::from_io(dir, &error);
     let logs = numbered_files(dir, "log").map_err(failed)?.into_iter().map(|(_, log)| log);

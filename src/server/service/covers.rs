@@ -32,9 +32,6 @@ impl Cacheable for EnlargedCover {
 impl Service {
     /// Returns the default cover after [`stegcluster_stego::enlarge`] with these `steps`, and its
     /// digest.
-    ///
-    /// # Errors
-    /// The scheduler rejected the job, or the cover cannot be read.
     pub(super) async fn default_cover(&self, steps: u32) -> Result<(Bytes, Digest)> {
         let cover = self.deps().default_cover.clone();
         if steps == 0 {
@@ -63,9 +60,6 @@ impl Service {
     }
 
     /// Returns the built-in image `index` as a PNG.
-    ///
-    /// # Errors
-    /// [`ServiceError::NoSuchImage`], or the scheduler rejected the job.
     pub async fn dataset(&self, index: &str) -> Result<Bytes> {
         let missing = || ServiceError::NoSuchImage {
             index: index.chars().take(20).collect(),

@@ -29,9 +29,6 @@ pub struct ExtractResult {
 impl Service {
     /// Extracts the secret from `image` on a codec thread.
     ///
-    /// # Errors
-    /// The scheduler rejected the job, or the codec found no secret.
-    ///
     /// # Cancel safety
     /// Safe: it changes nothing.
     pub async fn extract(
@@ -72,9 +69,6 @@ impl Service {
 
     /// Returns where `image` differs from `cover` (or the default cover), or `None` if their
     /// dimensions or channels differ. Hold the reservation until the response is sent.
-    ///
-    /// # Errors
-    /// The scheduler rejected the job, or an image cannot be read.
     pub async fn compare(
         &self,
         cover: Option<Bytes>,

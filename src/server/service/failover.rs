@@ -14,9 +14,6 @@ pub type HistoryRequest = oneshot::Sender<Arc<[AlignedHistory]>>;
 impl Service {
     /// Returns the term of the last election that a failover led to, and its timeline. Returns
     /// `None` if the running nodes remember none.
-    ///
-    /// # Errors
-    /// Too many clients are waiting, or the node is stopping.
     pub async fn last_failover(&self) -> super::Result<Option<(u64, Timeline)>> {
         let (request, response) = oneshot::channel();
         self.deps().histories.try_send(request).map_err(|_| AdminError::Busy)?;

@@ -21,9 +21,6 @@ const COMMANDS_MAX: usize = 256;
 
 impl Service {
     /// Lists the keys without their key material: the active one, then the others, newest first.
-    ///
-    /// # Errors
-    /// The read barrier or the store failed.
     pub async fn keys(&self, consistency: Consistency) -> Result<KeysResponse> {
         let mut keys = self.read(consistency, |ledger| ledger.watermark_keys()).await?;
         if let Some((_, retired)) = keys.split_first_mut() {

@@ -188,9 +188,6 @@ impl Service {
     }
 
     /// Waits until there are `bytes` of memory for the request's body.
-    ///
-    /// # Errors
-    /// The node is busy, or has too little memory.
     pub async fn reserve_body(&self, bytes: u64) -> Result<Reservation> {
         Ok(self.deps().scheduler.bodies.reserve(&self.requester, bytes).await?)
     }
@@ -207,9 +204,6 @@ impl Service {
     }
 
     /// Waits until there is memory for a page of the ledger. Keep it until the page is sent.
-    ///
-    /// # Errors
-    /// The node is busy.
     pub async fn reserve_page(&self) -> Result<Reservation> {
         Ok(self.deps().scheduler.pages.reserve(&self.requester, PAGE_BYTES).await?)
     }
@@ -249,9 +243,6 @@ impl Service {
     }
 
     /// Returns the default cover's capacity with each method, without enlargement.
-    ///
-    /// # Errors
-    /// The image cannot be read.
     pub async fn default_capacity(
         &self,
         method: Option<Method>,
@@ -268,9 +259,6 @@ impl Service {
     }
 
     /// Returns a cover's maximum and safe capacity with each method.
-    ///
-    /// # Errors
-    /// The scheduler rejected the job, or the image cannot be read.
     pub async fn capacity(
         &self,
         cover: Bytes,
@@ -292,9 +280,6 @@ impl Service {
     }
 
     /// Tests how large a robust secret in `cover` may be.
-    ///
-    /// # Errors
-    /// The scheduler rejected the job, or the image cannot be read.
     pub async fn robust_capacity(&self, cover: Bytes) -> Result<RobustCapacity> {
         let cover = self.probe(cover).await?;
         let cost = cost::robust(cover.info());
@@ -303,9 +288,6 @@ impl Service {
     }
 
     /// Like [`Self::robust_capacity`], for the default cover.
-    ///
-    /// # Errors
-    /// The node is busy.
     pub async fn default_robust_capacity(&self) -> Result<RobustCapacity> {
         self.robust_capacity(self.deps().default_cover.clone()).await
     }
@@ -316,9 +298,6 @@ impl Service {
     }
 
     /// Sends an admin operation to the node and waits for the outcome.
-    ///
-    /// # Errors
-    /// [`ServiceError::Admin`]
     pub async fn execute(&self, operation: AdminOp, by: Option<TokenName>) -> Result<AdminOutcome> {
         // Refresh the status faster, so that the effect is visible promptly.
         self.record_status_read();

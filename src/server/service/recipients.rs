@@ -8,9 +8,6 @@ use crate::scheduler::Reservation;
 
 impl Service {
     /// Returns the result of [`RecipientList::parse`], and the memory for the response.
-    ///
-    /// # Errors
-    /// The node is too busy.
     pub async fn recipients(
         &self,
         list: Bytes,

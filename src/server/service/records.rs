@@ -12,9 +12,6 @@ use super::{Result, Service, ServiceError};
 
 impl Service {
     /// Returns the record with this id.
-    ///
-    /// # Errors
-    /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
     pub async fn record(&self, id: RecordId, consistency: Consistency) -> Result<Record> {
         let key = id.clone();
         let found = self.read(consistency, move |ledger| ledger.get(&key)).await?;

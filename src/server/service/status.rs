@@ -63,9 +63,6 @@ impl Service {
 
     /// Returns the status if this node is a member that has caught up, and a write to it reaches a
     /// quorum. With `accept_solo`, solo mode is enough.
-    ///
-    /// # Errors
-    /// See [`NotReady`].
     pub fn readiness(&self, accept_solo: bool) -> Result<Arc<ClusterStatus>, NotReady> {
         let status = self.status();
         let own = status.own().ok_or(NotReady::NoQuorum)?;

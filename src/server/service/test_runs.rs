@@ -9,9 +9,6 @@ use super::{Result, Service, ServiceError};
 
 impl Service {
     /// Returns one record of a test run.
-    ///
-    /// # Errors
-    /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
     pub async fn test_record(&self, run: RecordId, id: RecordId) -> Result<Record> {
         let key = id.clone();
         let found =
@@ -21,9 +18,6 @@ impl Service {
 
     /// Returns up to [`RECORDS_PAGE_MAX`] records of a test run after the id `after`, ordered by
     /// id.
-    ///
-    /// # Errors
-    /// The read barrier or the store failed.
     pub async fn test_records(
         &self,
         run: RecordId,

@@ -96,18 +96,11 @@ struct Traced {
 
 impl Service {
     /// Looks up the exact file, and searches the image for watermarks.
-    ///
-    /// # Errors
-    /// The read barrier or the store failed, or an image cannot be decoded, or no original is
-    /// known.
     pub async fn trace(&self, request: TraceRequest) -> Result<TraceResponse> {
         Ok(self.trace_files(request).await?.response)
     }
 
     /// Like [`Self::trace`], but returns a web page about the file `name`, and the page's memory.
-    ///
-    /// # Errors
-    /// See [`Self::trace`].
     pub async fn report(
         &self,
         request: TraceRequest,

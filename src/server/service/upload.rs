@@ -25,9 +25,6 @@ impl Service {
     }
 
     /// Returns the digest by which records know an original, whatever its metadata.
-    ///
-    /// # Errors
-    /// The image cannot be read.
     pub async fn identify(&self, image: Bytes) -> Result<Digest> {
         let upload = Arc::new(self.inspect(image).await?);
         self.pixel_digest(&upload).await

@@ -99,9 +99,6 @@ impl JpegCover {
     }
 
     /// Like [`Self::open`], but embeds with the rounding errors of the compression.
-    ///
-    /// # Errors
-    /// See [`Self::open`].
     pub fn with_side_info(file: &[u8], side_info: SideInfo) -> Result<Self> {
         Ok(Self { side_info: Some(side_info), ..Self::open(file)? })
     }

@@ -46,9 +46,6 @@ impl Passphrase {
     /// Checks that this passphrase is strong enough for a robust secret. The estimate is that of
     /// zxcvbn (Wheeler 2016), which knows common passwords, English words, dates and keyboard
     /// patterns.
-    ///
-    /// # Errors
-    /// [`StegoError::GuessablePassphrase`]
     pub fn check_for_robust(&self) -> Result<()> {
         // The time of the estimate grows with the square of the length, so it sees only an excerpt.
         let guesses = zxcvbn::zxcvbn(&self.excerpt.replace(COSTLY_SYMBOLS, "~"), &[]).guesses();

@@ -31,9 +31,6 @@ pub fn defaults_to_jpeg(cover: &ImageInfo) -> bool {
 }
 
 /// Checks that a cover is a JPEG, or can become one.
-///
-/// # Errors
-/// [`StegoError::TooLongForJpeg`]
 pub(crate) fn check_sides(cover: &ImageFile<'_>) -> Result<()> {
     let max_pixels = LossyFormat::Jpeg.side_max();
     let shape = cover.shape();
@@ -52,9 +49,6 @@ pub(crate) enum JpegSource {
 
 impl JpegSource {
     /// Returns the JPEG for `cover`, from the cache if it is there.
-    ///
-    /// # Errors
-    /// See [`JpegCover::open`] and [`Precover::open`].
     pub fn load(cover: &CoverFile<'_>, cache: &CoverCache) -> Result<Self> {
         if is_jpeg(cover.bytes) {
             cache.get_or_load(cover.sha256, || JpegCover::open(cover.bytes)).map(Self::Original)
@@ -82,9 +76,6 @@ pub(crate) struct Precover {
 
 impl Precover {
     /// Decodes a cover, applies its orientation, and compresses it.
-    ///
-    /// # Errors
-    /// See [`Conversion::decode`].
     pub fn open(source: ImageFile<'_>) -> Result<Self> {
         let info = source.info();
         let (conversion, image) = Conversion::decode(source)?;
@@ -168,9 +159,6 @@ impl Cacheable for Precover {
 }
 
 /// Compresses an upright image to a JPEG cover with side information.
-///
-/// # Errors
-/// If a side is too long for a JPEG.
 pub(crate) fn to_jpeg(image: Image) -> Result<JpegCover> {
     let image = to_opaque_8_bit(image);
     let compress_at = |quality| compress(&image, quality).map_err(ImageError::from);

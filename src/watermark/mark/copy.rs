@@ -205,9 +205,6 @@ impl HostImage {
     }
 
     /// Like [`Self::open`], for a file whose header was read already.
-    ///
-    /// # Errors
-    /// See [`Self::open`].
     pub fn from_file(
         source: ImageFile<'_>,
         options: CopyOptions,

@@ -77,9 +77,6 @@ pub trait CopyIndex {
     fn ids(&self) -> Vec<&[u64]>;
 
     /// Returns the copy with this id.
-    ///
-    /// # Errors
-    /// The index cannot be read.
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 
     /// Returns the copies of the file `original`, and at least one copy of each file that has one
@@ -90,8 +87,5 @@ pub trait CopyIndex {
     fn similar(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<SimilarImage>;
 
     /// Returns the copy at a position from [`Self::similar`], or `None` if it cannot be traced.
-    ///
-    /// # Errors
-    /// The index cannot be read.
     fn copy_at(&self, position: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 }

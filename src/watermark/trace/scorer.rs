@@ -264,9 +264,6 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
 
     /// Examines `proposal`, and then the images that are linked to it by copies of copies. Returns
     /// the result for `proposal` itself.
-    ///
-    /// # Errors
-    /// The index cannot be read.
     pub fn score(&mut self, proposal: Proposal) -> Result<Examination, I::Error> {
         let mut relatives = VecDeque::new();
         let result = self.examine(&proposal, &mut relatives)?;

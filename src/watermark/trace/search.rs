@@ -98,9 +98,6 @@ impl<'a> Query<'a> {
 /// [`Findings::named`] lists the copies from which the suspect was made. The probability that it
 /// lists any other copy is at most 1e-9 for each trace, or 1e-4 if somebody forged that copy's
 /// periodic pattern. The search runs on the calling thread, and can take seconds.
-///
-/// # Errors
-/// The index cannot be read.
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
     let suspect = query.suspect.image();
     let scorer = Scorer::new(index, query.suspect, query.originals);

@@ -81,17 +81,11 @@ impl Cacheable for Original {
 impl Original {
     /// Decodes an image file whose digest is `sha256`. Keeps at most 7 MB, or 13 MB if it is
     /// transparent.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn open(file: &[u8], sha256: Digest) -> Result<Self, ImageError> {
         Self::from_file(ImageFile::open(file)?, sha256)
     }
 
     /// Like [`Self::open`], for a file whose header was read already.
-    ///
-    /// # Errors
-    /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let (image, chroma, _) = decode_with_chroma(source)?;
         let frame = Frame { pixels: [image.shape.width as usize, image.shape.height as usize] };

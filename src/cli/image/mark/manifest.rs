@@ -126,9 +126,6 @@ impl Manifest {
 
     /// Calls `change`, and replaces the file atomically. Keeps the rows that another run has added
     /// meanwhile.
-    ///
-    /// # Errors
-    /// The file cannot be read or written.
     pub fn update(&mut self, change: impl FnOnce(&mut Self)) -> Result<()> {
         // Some network file systems have no locks. Only simultaneous runs need this one.
         let lock = File::open(Path::new(".").join(&self.dir));

@@ -200,9 +200,6 @@ impl Originals {
     }
 
     /// Reads the originals of the images in `response`.
-    ///
-    /// # Errors
-    /// A file cannot be read.
     pub fn read_located(&self, response: &TraceResponse) -> Result<BTreeMap<Digest, Vec<u8>>> {
         let mut located = BTreeMap::new();
         for sha256 in response.images.iter().map(|image| image.original_sha256).unique() {
@@ -219,9 +216,6 @@ impl Originals {
     }
 
     /// Traces `image`. `send` makes one request with the given originals.
-    ///
-    /// # Errors
-    /// A request failed, or an original cannot be read.
     pub fn trace(
         &self,
         image: &[u8],
@@ -268,17 +262,11 @@ impl Originals {
 }
 
 /// Decodes and analyses `image`.
-///
-/// # Errors
-/// It cannot be decoded.
 pub fn ranking_for(image: &[u8]) -> Result<Ranking> {
     Ok(Ranking::new(&SuspectImage::without_colours(ImageFile::open(image)?)?))
 }
 
 /// Calls `compare` for each of `originals`, on several cores. Returns the results in their order.
-///
-/// # Errors
-/// The first error of `compare`.
 pub fn compare_all<Item: Send, Compared: Send>(
     originals: impl Iterator<Item = Item> + Send,
     compare: impl Fn(Item) -> Result<Compared> + Sync,
@@ -296,9 +284,6 @@ pub fn guesses(response: &TraceResponse) -> usize {
 /// Sends the originals in `queue` in as few requests as possible. Each request repeats the
 /// originals whose watermark was found, so the last response replaces the earlier ones. That
 /// includes the watermarks of the `blind` response, because their originals may have refuted them.
-///
-/// # Errors
-/// A request failed, or an original cannot be read.
 pub fn trace_in_batches<'a>(
     mut queue: Vec<&'a Original>,
     blind: Option<&TraceResponse>,
@@ -332,9 +317,6 @@ pub fn trace_in_batches<'a>(
 
 /// Asks the ledger about the file's SHA-256, which is all that older records have, and about its
 /// pixel digest.
-///
-/// # Errors
-/// The file is no image, or it or the ledger cannot be read.
 pub fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
     let is_special = files::is_stdio(path) || path.metadata().is_ok_and(|it| !it.is_file());
     ensure!(!is_special, "--original {} is not a regular file", path.escaped());

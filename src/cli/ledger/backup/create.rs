@@ -90,9 +90,6 @@ struct MemberState {
 }
 
 /// Downloads a backup and verifies it.
-///
-/// # Errors
-/// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);

@@ -27,9 +27,6 @@ enum BackupCommand {
 }
 
 /// Runs the subcommand.
-///
-/// # Errors
-/// Those of the subcommand.
 pub fn run(args: &BackupArgs) -> anyhow::Result<exit::Code> {
     match &args.command {
         BackupCommand::Create(args) => create::run(args),

@@ -55,9 +55,6 @@ pub struct RestoreArgs {
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Verifies the backup, then adds its keys, and then its records.
-///
-/// # Errors
-/// The file is unreadable or corrupt, its keys cannot be decrypted, or no server accepted it.
 pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let file = args.file.escaped();
     let context = || format!("cannot read {file}");

@@ -191,9 +191,6 @@ pub fn describe_head(header: &BackupHeader) -> String {
 }
 
 /// Decrypts a backup's watermark keys.
-///
-/// # Errors
-/// `secret_file` is unreadable or has another secret, or the keys were changed.
 pub fn open_keys(header: &BackupHeader, secret_file: &Path) -> Result<Vec<WatermarkKey>> {
     let Some(fingerprint) = &header.secret_fingerprint else { return Ok(Vec::new()) };
     let secret = ClusterSecret::read_matching(secret_file, fingerprint)

@@ -61,9 +61,6 @@ pub struct BackupSummary {
 ///
 /// The checksum is at the end of the file, so records that were visited before an error may be
 /// corrupt. To avoid that, read the file twice: first to check it, then to use the records.
-///
-/// # Errors
-/// A [`BackupError`], or the error of `visit`.
 pub fn read<E: From<BackupError>>(
     reader: &mut dyn BufRead,
     visit: &mut dyn FnMut(Record, ChainHead) -> Result<(), E>,

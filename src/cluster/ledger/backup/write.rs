@@ -25,9 +25,6 @@ pub struct BackupInput {
 
 impl Ledger {
     /// Streams a point-in-time backup to `sink`. Stops when `sink` returns false.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
     pub fn backup(&self, input: BackupInput, sink: Sink<'_>) -> Result<(), StoreError> {
         input.indexer.view(self, &mut |view, state, index| {
             let mut unlisted = UnlistedErasures::default();

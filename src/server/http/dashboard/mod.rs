@@ -66,9 +66,6 @@ static READER: Option<Asset> = include!(concat!(env!("OUT_DIR"), "/page/reader.r
 static READER_TAG: LazyLock<String> = LazyLock::new(|| etag(READER.as_slice()));
 
 /// Returns the reader's HTML.
-///
-/// # Errors
-/// This build lacks the reader.
 pub fn reader_page() -> Result<&'static str, NoReader> {
     Ok(READER.as_ref().ok_or(NoReader)?.text())
 }

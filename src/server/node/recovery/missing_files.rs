@@ -17,9 +17,6 @@ use crate::rocks::require_file;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Like [`Replica::run`], but if files are missing, waits for `stop` instead of failing.
-///
-/// # Errors
-/// See [`NodeError`].
 pub async fn run_replica(replica: &Replica, stop: &CancellationToken) -> Result<(), NodeError> {
     replica.rt.spawn_until_stop("files", watch_files(replica.clone()));
     let running = stop.child_token();

@@ -46,9 +46,6 @@ pub(super) struct RobustCover<'a> {
 
 impl<'a> RobustCover<'a> {
     /// Decodes a cover.
-    ///
-    /// # Errors
-    /// If the image cannot be decoded, or is too long for a JPEG.
     pub fn open(mut cover: ImageFile<'a>) -> Result<Self> {
         if let Some(source) = original(cover.bytes())
             && cover.metadata().take_rgb_space().is_none()

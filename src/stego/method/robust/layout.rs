@@ -71,9 +71,6 @@ impl Head {
     }
 
     /// Reverses [`Self::encode`].
-    ///
-    /// # Errors
-    /// [`StegoError::NoPayload`] or [`StegoError::UnsupportedVersion`].
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let &[version, width, height, b0, b1, s0, s1, _, _] = bytes else {
             return Err(StegoError::NoPayload);

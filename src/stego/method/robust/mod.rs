@@ -199,9 +199,6 @@ fn write_with(
 /// Returns how large a robust secret in this cover may be. It plans several embeds, and so takes
 /// about as long as two real ones. For text on white or black it also writes and checks two or
 /// more.
-///
-/// # Errors
-/// If the cover is unreadable, or too long for a JPEG.
 pub fn robust_capacity(source: ImageFile<'_>) -> Result<RobustCapacity> {
     let Some(bytes_max) = packed_bytes_max(&source.shape()) else {
         return Ok(RobustCapacity::default());
@@ -283,9 +280,6 @@ impl Trial {
 }
 
 /// Extracts a robust secret. The image is reduced to its luma before the key needs its memory.
-///
-/// # Errors
-/// See [`Codec::extract_from_file`](crate::Codec::extract_from_file).
 pub(crate) fn extract(
     image: Image,
     passphrase: &Passphrase,

@@ -35,9 +35,6 @@ const LLR_PER_COSINE: f32 = 2.9;
 const BODY_ATTEMPTS: usize = 3;
 
 /// Returns the packed secret in `frame`.
-///
-/// # Errors
-/// [`StegoError::NoPayload`] or [`StegoError::UnsupportedVersion`].
 pub(super) fn read(frame: &Plane, master: &MasterKey) -> Result<(Vec<u8>, PackFlags)> {
     let head_section = Section::head(master);
     let dct = Dct::new(frame.size);

@@ -1,4 +1,4 @@
-//! Selects the records of a listing by recipient, image and time. Begin with [`RecordFilter`].
+//! Selects the records of a listing by recipient, image and time.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,5 +1,5 @@
 //! Checks that every node has every acknowledged record exactly once. The drill and the simulation
-//! share this check. Begin with [`check`].
+//! share this check.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! The latest status of each peer. Begin with [`PeerStatuses`].
+//! The latest status of each peer.
 //!
 //! A member's status arrives with the peer check. The server asks any other node by its name.
 

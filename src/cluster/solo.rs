@@ -1,4 +1,4 @@
-//! Decides when solo mode begins and ends. Does no I/O. Begin with [`SoloRules::tick`].
+//! Decides when solo mode begins and ends. Does no I/O.
 //!
 //! In solo mode, a node serves what needs no record, instead of waiting for a quorum. It stores
 //! nothing, and does not change Raft's term, log or members.

@@ -1,5 +1,5 @@
 //! Gives each unset setting its default. Some defaults depend on this machine or on another
-//! setting. Begin with [`add`].
+//! setting.
 
 use std::ops::RangeInclusive;
 

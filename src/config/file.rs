@@ -1,4 +1,4 @@
-//! Reads `cluster.yaml` into a [`Layer`]. Begin with [`Layer::from_file`].
+//! Reads `cluster.yaml` into a [`Layer`].
 
 use std::path::{Path, PathBuf};
 

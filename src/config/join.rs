@@ -1,4 +1,4 @@
-//! Where a node and the others are. Begin with `NodeSettings::network`.
+//! Where a node and the others are.
 //!
 //! A member keeps [`SavedMember`] in its data directory, so that it can start again without any
 //! flag. A list or `--join` then only adds addresses.

@@ -1,5 +1,5 @@
 //! Collects the text of the settings from each source, and lets clap parse what the sources add up
-//! to. Begin with [`Layer`].
+//! to.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;

@@ -1,4 +1,4 @@
-//! What a node keeps in `settings.json` for its next start. Begin with [`SavedSettings`].
+//! What a node keeps in `settings.json` for its next start.
 //!
 //! A restart never drops a restriction. A restricting setting stays in force as the lowest config
 //! layer. A node that lacks its certificate, secret file or tokens does not start. Only

@@ -1,5 +1,5 @@
 //! Collects everything on this machine on which a start depends, so that `start` can decide without
-//! I/O. Begin with [`Survey::take`].
+//! I/O.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
-//! The directories of the current user, by the XDG Base Directory Specification. Begin with
-//! [`UserDirs`].
+//! The directories of the current user, by the XDG Base Directory Specification.
 //!
 //! The user's nodes keep their data in one place, whatever the working directory is. The state
 //! directory remembers each node apart from its data, so that commands find its peers while it is

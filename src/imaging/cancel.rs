@@ -1,4 +1,4 @@
-//! Stops long image work from another thread. Begin with [`CancelFlag::run`].
+//! Stops long image work from another thread.
 //!
 //! Long loops call [`checkpoint`], which unwinds the stack of a cancelled job. So no function needs
 //! an error for it, and no caller can mistake a cancellation for a fault of the file. Unwinding

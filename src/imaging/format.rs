@@ -1,4 +1,4 @@
-//! Recognises a file's format by its content. Begin with [`sniff`].
+//! Recognises a file's format by its content.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,4 @@
-//! The *pixel digest*, which identifies an image whatever its other metadata. Begin with
-//! [`combine`].
+//! The *pixel digest*, which identifies an image whatever its other metadata.
 //!
 //! It covers the size, the orientation and the samples. Lossy decoders differ between processors
 //! and versions, so the samples are hashed as the file codes them, unless the format is always

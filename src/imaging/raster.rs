@@ -1,4 +1,4 @@
-//! Holds decoded samples, and rotates them. Begin with [`Image`].
+//! Holds decoded samples, and rotates them.
 
 use std::borrow::Cow;
 

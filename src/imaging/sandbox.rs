@@ -1,4 +1,4 @@
-//! Confines a decoder's process to computing, and to its pipes. Begin with [`enter`].
+//! Confines a decoder's process to computing, and to its pipes.
 //!
 //! Two mechanisms of Linux overlap. Landlock denies all files, TCP, and access to other processes.
 //! A seccomp filter denies every system call that a decoder does not need. Each is applied if the

@@ -1,4 +1,4 @@
-//! Filters and compresses the rows of a photo for a PNG, quickly. Begin with [`deflate_rows`].
+//! Filters and compresses the rows of a photo for a PNG, quickly.
 //!
 //! A filtered photo is nearly all noise, so a search for repeated strings gains little. Each block
 //! of rows gets a Huffman code of its own (RFC 1951, section 3.2.7), from a sample of its bytes.

@@ -1,5 +1,4 @@
-//! A failover as the reports of `kill-leader`, the drill and `bench` have it. Begin with
-//! [`Measurement`].
+//! A failover as the reports of `kill-leader`, the drill and `bench` have it.
 
 use serde::{Serialize, Serializer};
 use stegcluster_api::failover::{Arrow, Lane, Step, Timeline, Times};

@@ -1,4 +1,4 @@
-//! Starts this program again, as a child or with `exec`. Begin with [`command`].
+//! Starts this program again, as a child or with `exec`.
 //!
 //! The new process runs the same build as this one, even if the file was replaced, moved or deleted
 //! meanwhile. So a crash never upgrades a node, and never meets a half-written file.

@@ -1,5 +1,5 @@
 //! Draws a failover as a space-time diagram (Lamport, "Time, clocks, and the ordering of events in
-//! a distributed system", 1978). Begin with [`diagram`].
+//! a distributed system", 1978).
 //!
 //! Each node has a lane, and time runs downwards. Time is not to scale: an election takes a few
 //! milliseconds, and the wait before it may take a hundred times as long. Instead, each moment gets

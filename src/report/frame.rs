@@ -1,4 +1,4 @@
-//! The parts that the web pages of all reports share. Begin with [`page`].
+//! The parts that the web pages of all reports share.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use stegcluster_api::record::escape_invisible;

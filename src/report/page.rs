@@ -1,5 +1,4 @@
 //! Turns the result of a trace into one printable web page, without scripts or external resources.
-//! Begin with [`Report::html`].
 //!
 //! Names, titles and messages are untrusted. `maud` escapes their markup. They must also pass
 //! [`escape_invisible`], because an invisible character could reorder a line.

@@ -1,4 +1,4 @@
-//! Makes requests wait, in order, for memory and for a codec thread. Begin with [`Scheduler`].
+//! Makes requests wait, in order, for memory and for a codec thread.
 //!
 //! A request reserves the memory for its body before the body is read. Each of its *jobs*, such as
 //! the search of an image, then waits for a thread and for the job's memory. Bodies and jobs have

@@ -1,4 +1,4 @@
-//! Shows where a stego image differs from its cover. Begin with [`changes`].
+//! Shows where a stego image differs from its cover.
 
 use std::borrow::Cow;
 

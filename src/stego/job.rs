@@ -1,4 +1,4 @@
-//! An embed as one job: its method and its stego image. Begin with [`Codec::plan`].
+//! An embed as one job: its method and its stego image.
 
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_types::{Digest, EmbedSummary, Format, Method};

@@ -1,4 +1,4 @@
-//! Installs the Debian package's files on simulated machines. Begin with [`Services::install`].
+//! Installs the Debian package's files on simulated machines.
 //!
 //! By default, `fake_systemd.sh` imitates systemd. If `STEGCLUSTER_TEST_DEBIAN` names a directory from
 //! debootstrap, each machine boots that system instead, with systemd-nspawn.

@@ -1,5 +1,4 @@
 //! Puts the observations of all nodes on one clock, on which no message arrives before it was sent.
-//! Begin with [`merge`].
 //!
 //! An observer knows each node's clock only to half a round trip, and a failover may take less. But
 //! a request that both nodes have recorded bounds the offset between them from both sides (Duda et

@@ -1,4 +1,4 @@
-//! What one node has seen of recent failovers. Begin with [`NodeHistory`].
+//! What one node has seen of recent failovers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

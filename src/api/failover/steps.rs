@@ -1,4 +1,4 @@
-//! Words each step of a failover for a reader who is learning Raft. Begin with [`Happening::step`].
+//! Words each step of a failover for a reader who is learning Raft.
 
 use super::{Cause, Fault, Step, format_ms};
 use crate::ident::{NodeName, counted};

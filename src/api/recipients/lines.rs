@@ -1,4 +1,4 @@
-//! Reads a list without a header: one name on each line. Begin with [`parse`].
+//! Reads a list without a header: one name on each line.
 
 use super::{Entry, LineFault, ListError, has_address, is_address};
 

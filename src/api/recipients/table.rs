@@ -1,5 +1,4 @@
-//! Reads a list that is CSV with a header, as spreadsheets and address books export it. Begin with
-//! [`parse`].
+//! Reads a list that is CSV with a header, as spreadsheets and address books export it.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! The part of a record that describes a watermark, and its erasure. Begin with [`Watermark`].
+//! The part of a record that describes a watermark, and its erasure.
 //!
 //! The hash chain does not hash the recipient and the title, but a commitment to each:
 //! `SHA-256(salt || text)`. Erasure deletes the text and its random salt, and stores that hash. So

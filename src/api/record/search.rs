@@ -1,4 +1,4 @@
-//! Searches titles for a name, in any script and spelling. Begin with [`NameSearch`].
+//! Searches titles for a name, in any script and spelling.
 //!
 //! An erasure cannot be undone, so the search tells certain occurrences from possible ones. Only
 //! the node that starts an erasure searches, so these rules may differ between versions.

@@ -1,5 +1,4 @@
-//! Groups the result of a trace by image, for all clients. Begin with
-//! [`TraceResponse::with_findings`].
+//! Groups the result of a trace by image, for all clients.
 
 use stegcluster_types::{Digest, Remedy};
 

@@ -1,4 +1,4 @@
-//! Lists the commands in groups in the top-level help. Begin with [`grouped`].
+//! Lists the commands in groups in the top-level help.
 
 use std::fmt::Write as _;
 

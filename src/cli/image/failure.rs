@@ -1,4 +1,4 @@
-//! Reports that one file of a batch has failed. Begin with [`for_each`].
+//! Reports that one file of a batch has failed.
 
 use std::path::{Path, PathBuf};
 

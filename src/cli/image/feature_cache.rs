@@ -1,5 +1,4 @@
 //! Keeps what the ranking needs of each original, so that `trace` decodes an original only once.
-//! Begin with [`FeatureCache::get_or_compute`].
 //!
 //! The cache is a private directory, which may be deleted at any time. Each file is named after the
 //! pixel digest of an original. It has a checksum and the original's keypoints, and neither a path

@@ -1,5 +1,5 @@
 //! The list of the files that this user has marked. `mark` adds to it, `trace` reads it, and
-//! `records forget` removes from it. Begin with [`OriginalList`].
+//! `records forget` removes from it.
 //!
 //! The list is one private file in the state directory. It has paths and digests, and no image.
 //! Each entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path

@@ -1,4 +1,4 @@
-//! The report of `bench`. Begin with [`html()`].
+//! The report of `bench`.
 
 use itertools::Itertools as _;
 use maud::{Markup, html};

@@ -1,4 +1,4 @@
-//! Plots the requests of a run over time, with its faults. Begin with [`Chart`].
+//! Plots the requests of a run over time, with its faults.
 
 use maud::{Markup, html};
 use stegcluster_ops::load::series::TimeBucket;

@@ -1,4 +1,4 @@
-//! The report of `failover-drill`. Begin with [`html()`].
+//! The report of `failover-drill`.
 
 use itertools::Itertools as _;
 use maud::{Markup, html};

@@ -1,5 +1,4 @@
-//! Discovers the configured peers, and then joins their cluster or forms a new one. Begin with
-//! [`Bootstrap::run`].
+//! Discovers the configured peers, and then joins their cluster or forms a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Asks an existing cluster for a Raft id. Begin with [`request_raft_id`]. `membership::join` has
-//! the leader's side.
+//! Asks an existing cluster for a Raft id. `membership::join` has the leader's side.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Drives `rules` with I/O: maintains the watch connection, sends probes, and starts a suspicion
-//! poll when the leader appears dead. Begin with [`run`].
+//! poll when the leader appears dead.
 //!
 //! The watch connection is a request with an endless response body. The leader sends a one-byte
 //! keepalive on it every probe interval.

@@ -1,5 +1,4 @@
 //! Evaluates this node's own health: disk stalls and, on a leader, loss of the quorum. Does no I/O.
-//! Begin with [`HealthRules::evaluate`].
 //!
 //! The rules use the age of the *pending* write, so they detect a stall before it ends. At the
 //! first limit, a leader transfers leadership. At the second, any node exits. Time in which the

@@ -1,5 +1,5 @@
 //! The failure detector's state machine. Does no I/O: it takes events and the time, and returns
-//! actions. Begin with [`LivenessTracker::step`].
+//! actions.
 //!
 //! A leader is declared dead after several consecutive refused connections or missed probes. An
 //! append, a probe response or a new watch connection resets the count. A leader whose process has

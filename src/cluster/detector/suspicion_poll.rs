@@ -1,5 +1,4 @@
-//! The suspicion poll: checks whether the other voters also consider the leader dead. Begin with
-//! [`run`].
+//! The suspicion poll: checks whether the other voters also consider the leader dead.
 //!
 //! The detector starts an election only if a quorum, including this node, has independently
 //! declared the same leader dead in the same term. To avoid split votes, the node with the most

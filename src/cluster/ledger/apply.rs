@@ -1,5 +1,5 @@
-//! Applies commands to the ledger, deterministically and idempotently. Begin with [`Applier`]. It
-//! collects the changes in a batch, which the caller writes together with the applied log position.
+//! Applies commands to the ledger, deterministically and idempotently. [`Applier`] collects the
+//! changes in a batch, which the caller writes together with the applied log position.
 
 use std::collections::{BTreeMap, BTreeSet};
 

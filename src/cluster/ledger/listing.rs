@@ -1,4 +1,4 @@
-//! Lists records newest first, by recipient, image and time. Begin with [`Ledger::list`].
+//! Lists records newest first, by recipient, image and time.
 //!
 //! A record has one index entry for each combination of recipient and image that selects it. So
 //! every query is one range scan, and reads only the records that it returns. A record without an

@@ -1,5 +1,5 @@
-//! Reads this node's copy of the ledger. Begin with [`Ledger`]. The functions block while they read
-//! the disk, so do not call them on the Raft runtime.
+//! Reads this node's copy of the ledger. The functions block while they read the disk, so do not
+//! call them on the Raft runtime.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Decides how a record from a backup fits into a ledger. Begin with `RestoreTarget::place`.
+//! Decides how a record from a backup fits into a ledger.
 //!
 //! The state machine makes this decision, so that no concurrent request can invalidate it.
 

@@ -1,5 +1,4 @@
-//! The ledger's metadata: the head of the hash chain, the members and the watermark keys. Begin
-//! with [`LedgerState`].
+//! The ledger's metadata: the head of the hash chain, the members and the watermark keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 

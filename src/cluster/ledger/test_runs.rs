@@ -1,4 +1,4 @@
-//! Stores the test records of benchmarks and drills. Begin with [`TestRunChanges`].
+//! Stores the test records of benchmarks and drills.
 //!
 //! Each run has its own key space, without hash chain links or index entries. So no query for real
 //! records can find a test record. A run begins with its first record, and

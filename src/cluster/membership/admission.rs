@@ -1,4 +1,4 @@
-//! Decides which holders of the secret may use the peer routes. Begin with [`authorize`].
+//! Decides which holders of the secret may use the peer routes.
 
 use crate::ledger::membership::{IdStatus, Membership};
 use crate::peer::envelope::Envelope;

@@ -1,5 +1,5 @@
 //! Moves Raft's configuration towards the membership table, one step at a time. Every leader does
-//! this, and keeps no state of its own between two steps. Begin with [`next_step`].
+//! this, and keeps no state of its own between two steps.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Keeps one node in line with the membership table. Every member runs this, the leader too. Begin
-//! with [`Reporter::run`].
+//! Keeps one node in line with the membership table. Every member runs this, the leader too.
 //!
 //! A node reports to the leader while Raft's configuration lacks it.
 //! It also reports while it has no quorum: a node that was removed or replaced in its

@@ -1,4 +1,4 @@
-//! Changes the membership table. Only the leader can do this. Begin with [`Members::remove`].
+//! Changes the membership table. Only the leader can do this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

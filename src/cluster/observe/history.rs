@@ -1,5 +1,4 @@
 //! Records what this node sees of failovers, for [`Timeline`](stegcluster_api::failover::Timeline).
-//! Begin with [`HistoryRecorder`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;

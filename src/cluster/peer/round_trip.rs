@@ -1,5 +1,4 @@
 //! Estimates the round-trip time to one peer, from which the timeouts are derived. Does no I/O.
-//! Begin with [`RoundTripEstimator::record`].
 //!
 //! The estimate is TCP's retransmission timeout (RTO, RFC 6298): the smoothed round-trip time plus
 //! four times its variation. We differ in two points:

@@ -1,5 +1,4 @@
-//! A bidirectional stream that pipelines requests over one connection. Begin with
-//! [`Link::open_stream`].
+//! A bidirectional stream that pipelines requests over one connection.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Limits the bytes in flight of a bulk transfer. Does no I/O. Begin with [`SendWindow`].
+//! Limits the bytes in flight of a bulk transfer. Does no I/O.
 //!
 //! TCP alone fills the buffers of a slow link, which then delay every keepalive and write by
 //! seconds (bufferbloat). Like LEDBAT (RFC 6817), the window therefore follows the delay: it holds

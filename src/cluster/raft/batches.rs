@@ -1,5 +1,5 @@
 //! Splits an `AppendEntries` request into batches of limited size. openraft limits only the number
-//! of entries. Begin with [`Batches::next_batch`].
+//! of entries.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,5 +1,4 @@
-//! Detects that this node and a peer have committed different entries. Begin with
-//! [`Consensus::compare_ledgers`].
+//! Detects that this node and a peer have committed different entries.
 //!
 //! This happens if a node with a rolled-back disk helps to elect a leader (`rollback`). Either side
 //! may then have the only copy of a record, so the two nodes reject each other's Raft messages. The

@@ -1,4 +1,4 @@
-//! Sends a leader's heartbeats to one follower. Begin with [`Heartbeats::send`].
+//! Sends a leader's heartbeats to one follower.
 //!
 //! openraft has one heartbeat in flight, and waits for it however late it is. So a lost packet, or
 //! a link that has just become slow, could cost the leader its lease. Here heartbeats overlap, and

@@ -1,5 +1,5 @@
 //! Leadership transfer (Raft dissertation, section 3.10) to a responsive voter with an up-to-date
-//! log and a healthy disk. Begin with [`Consensus::transfer_leadership`].
+//! log and a healthy disk.
 //!
 //! The leader accepts no entries during a transfer, and openraft gives up only after an election
 //! timeout. The old leader then campaigns like any other voter. So it first asks the voters which

@@ -1,4 +1,4 @@
-//! Finds where a follower's log matches that of a new leader. Begin with [`MatchFinder`].
+//! Finds where a follower's log matches that of a new leader.
 //!
 //! openraft probes the end of the leader's log first, and searches further back after a conflict.
 //! Each probe takes a round trip, and writes wait for the last one. But a voter names its last

@@ -1,5 +1,5 @@
-//! Implements openraft's log storage. Begin with [`LogStore`]. Writes go through [`LogWriter`].
-//! Recent entries are cached; older ones are read from disk on a blocking thread.
+//! Implements openraft's log storage. Writes go through [`LogWriter`]. Recent entries are cached;
+//! older ones are read from disk on a blocking thread.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,5 +1,4 @@
-//! Reads and changes Raft's configuration. `membership::converge` decides on the changes. Begin
-//! with [`Consensus::change_config`].
+//! Reads and changes Raft's configuration. `membership::converge` decides on the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

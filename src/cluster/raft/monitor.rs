@@ -1,5 +1,5 @@
 //! Monitors and publishes the replication state, and makes a leader step down if it cannot commit.
-//! The rules are in `progress`. Begin with [`Consensus::monitor`].
+//! The rules are in `progress`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Sends openraft's messages to peers. Begin with [`RaftClient`]. A connection is opened only when
-//! there is a message to send.
+//! Sends openraft's messages to peers. A connection is opened only when there is a message to send.
 
 use std::future::Future;
 use std::sync::Arc;

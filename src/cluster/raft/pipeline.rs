@@ -1,5 +1,4 @@
-//! Pipelines `AppendEntries` requests to a follower (Raft dissertation, section 10.2.2). Begin with
-//! [`Replicator::send`].
+//! Pipelines `AppendEntries` requests to a follower (Raft dissertation, section 10.2.2).
 //!
 //! openraft replicates in sessions. A *probe* has only one request, to find the last matching entry
 //! or to send a new commit index, and is a unary RPC. Any other session is an ordered stream. Any

@@ -1,5 +1,4 @@
-//! Defines the cluster's health, from the leader's replication progress. Does no I/O. Begin with
-//! [`ProgressTracker::evaluate`].
+//! Defines the cluster's health, from the leader's replication progress. Does no I/O.
 //!
 //! A voter *replicates* while it acknowledges entries in time, its disk is healthy, and peer
 //! checks pass between it and the leader. The fault tolerance is the number of replicating voters

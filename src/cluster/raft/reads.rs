@@ -1,5 +1,4 @@
-//! Linearizable reads (`ReadIndex`; Raft dissertation, section 6.4). Begin with
-//! [`ReadIndexWorker::run`].
+//! Linearizable reads (`ReadIndex`; Raft dissertation, section 6.4).
 //!
 //! The leader has every acknowledged record, unless it has been deposed. So after a read arrives,
 //! it confirms its leadership with a quorum, and returns the index that must be applied before the

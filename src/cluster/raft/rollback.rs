@@ -1,5 +1,4 @@
-//! Detects that this node's disk was rolled back to an older copy. Begin with
-//! [`RollbackGuard::verify`].
+//! Detects that this node's disk was rolled back to an older copy.
 //!
 //! Such a node has lost votes and acknowledged entries, so it must not use its old Raft id. The
 //! copy is internally consistent, so only peers can detect the rollback. Each node therefore stores

@@ -1,5 +1,4 @@
-//! Keeps the address that this node announces current while its machine moves. Begin with
-//! [`follow`].
+//! Keeps the address that this node announces current while its machine moves.
 //!
 //! The peers find a node without this, from the source of its requests. But the node must notice
 //! that its open connections are dead, and its status must show where clients reach it.

@@ -1,5 +1,5 @@
 //! Collects the facts that decide the node's state, and publishes the state. `crate::state` has the
-//! rules, and `crate::solo` the timer for solo mode. Begin with [`publish`].
+//! rules, and `crate::solo` the timer for solo mode.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Deletes the test runs of clients that were killed. Begin with [`expire`].
+//! Deletes the test runs of clients that were killed.
 //!
 //! A live client adds a record every few seconds. Every node tracks idle time, so that a change of
 //! leader does not reset it. It counts successful quorum checks instead of reading a clock, so an

@@ -1,6 +1,6 @@
 //! Monitors this node's disk and quorum, and transfers leadership or stops the node on failure.
 //! `detector::health` decides; this module does the I/O. It has its own thread, because the
-//! runtimes may hang too. Begin with [`start`].
+//! runtimes may hang too.
 
 use std::io;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Writes the Raft log on a dedicated thread. All writes that arrive during one
-//! fsync share the next (group commit). A callback reports when a write is durable. Begin with
-//! [`LogWriter`].
+//! fsync share the next (group commit). A callback reports when a write is durable.
 
 use std::sync::Arc;
 use std::time::Duration;

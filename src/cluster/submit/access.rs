@@ -1,4 +1,4 @@
-//! The service layer's access to the ledger. Begin with [`LedgerAccess`].
+//! The service layer's access to the ledger.
 //!
 //! A request waits for a leader, until solo mode begins. From then on it fails at once.
 

@@ -1,5 +1,4 @@
-//! Quarantines corrupt data, so that the node can rejoin as a new member. Begin with
-//! [`QuarantinedDir`].
+//! Quarantines corrupt data, so that the node can rejoin as a new member.
 //!
 //! A marker file (`corrupt.json`) prevents a normal start, even if the bad block becomes readable
 //! again. It also records progress, so that the rejoin resumes after a crash. Nothing is deleted:

@@ -1,8 +1,8 @@
 //! Decodes the primary image of a HEIC or AVIF file. Both use the HEIF container (ISO/IEC
 //! 23008-12), which `heifer-isobmff` parses.
 //!
-//! Begin with [`PrimaryImage`]. An image is a grid of coded frames, often a single one. The frames
-//! are decoded one at a time, straight into the cropped raster.
+//! An image is a grid of coded frames, often a single one. The frames are decoded one at a time,
+//! straight into the cropped raster.
 
 use heifer_isobmff::boxes::{ColorInfo, Property};
 use heifer_isobmff::{BoxIter, HeifFile, ItemId};

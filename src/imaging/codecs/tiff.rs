@@ -1,4 +1,4 @@
-//! Decodes the first page of a TIFF. Begin with [`Page`].
+//! Decodes the first page of a TIFF.
 //!
 //! The `tiff` crate parses the tags and decompresses strips and tiles. It rejects palettes and
 //! mishandles extra samples. So [`Source`] presents every file as grey with extra channels, and

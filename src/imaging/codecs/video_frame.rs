@@ -1,5 +1,5 @@
 //! Decodes one HEVC or AV1 frame, and converts its planes to RGB rows. `heif` assembles an image
-//! from such frames. Begin with [`Frame`].
+//! from such frames.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

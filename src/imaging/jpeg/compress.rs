@@ -1,5 +1,4 @@
 //! Compresses pixels to a baseline JPEG, and keeps the luma coefficients from before quantisation.
-//! Begin with [`compress`].
 //!
 //! The file is byte for byte what libjpeg-turbo writes with its defaults, so nothing in it points
 //! to this program. That fixes the rounding of each step. No library returns the unquantised

@@ -1,5 +1,4 @@
-//! Keeps the lengths and offsets in a camera's Exif data true after an embed. Begin with
-//! [`correct`].
+//! Keeps the lengths and offsets in a camera's Exif data true after an embed.
 //!
 //! Nikon's maker note states the length of the scan, and Samsung's the offset of a preview behind
 //! the image. A stale number shows that the file was changed. This module knows no camera: it looks

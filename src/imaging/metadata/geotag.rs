@@ -1,4 +1,4 @@
-//! Recognises a position in a keyword or another text. Begin with [`has_geotag`].
+//! Recognises a position in a keyword or another text.
 
 use memchr::memmem;
 

@@ -1,5 +1,4 @@
-//! Converts RGB samples from the colour space of a matrix profile (ICC.1, annex F.3) to sRGB. Begin
-//! with [`RgbSpace::from_profile`].
+//! Converts RGB samples from the colour space of a matrix profile (ICC.1, annex F.3) to sRGB.
 //!
 //! This runs in a node's own process. So it reads only six tags itself, and gives the untrusted
 //! profile to no library.

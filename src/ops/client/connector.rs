@@ -1,5 +1,4 @@
-//! Opens the connections of ureq, and checks who is at the other end. Begin with
-//! [`ServerConnector`].
+//! Opens the connections of ureq, and checks who is at the other end.
 //!
 //! The TLS of ureq takes no verifier, so it could not accept the pinned certificate of the own
 //! node.

@@ -1,5 +1,4 @@
-//! Fetches what the nodes have seen of failovers, and aligns it with this machine's clock. Begin
-//! with [`HistoryCollector`].
+//! Fetches what the nodes have seen of failovers, and aligns it with this machine's clock.
 
 use std::time::Duration;
 

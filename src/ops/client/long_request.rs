@@ -1,5 +1,4 @@
-//! Waits for a response as long as its node shows that it runs. Begin with
-//! [`Client::waiting_for_work`].
+//! Waits for a response as long as its node shows that it runs.
 //!
 //! No fixed timeout suits an image: a slow node needs minutes, and a frozen one should cost
 //! seconds. A node limits the time of each request itself. So the client has to notice a node that

@@ -1,4 +1,4 @@
-//! Writes, reads and deletes the test records of a benchmark or drill. Begin with [`TestRun`].
+//! Writes, reads and deletes the test records of a benchmark or drill.
 
 use std::time::Duration;
 

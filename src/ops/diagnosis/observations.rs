@@ -1,5 +1,4 @@
-//! What `status` has seen of each node, and what follows for a node that others do not reach. Begin
-//! with [`Observations::absence`].
+//! What `status` has seen of each node, and what follows for a node that others do not reach.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Words a [`Diagnosis`]: the cause, and then what helps. Begin with [`Diagnosis::paragraphs`].
+//! Words a [`Diagnosis`]: the cause, and then what helps.
 
 use itertools::Itertools as _;
 use stegcluster_api::advice::{NodeRef, Step};

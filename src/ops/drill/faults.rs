@@ -1,4 +1,4 @@
-//! The faults that a drill can inject. Begin with [`FaultKind`].
+//! The faults that a drill can inject.
 
 use std::str::FromStr;
 

@@ -1,4 +1,4 @@
-//! Generates load with many clients. Begin with [`run`].
+//! Generates load with many clients.
 //!
 //! Clients are threads and not async tasks, because our client blocks. One machine can run 2,000 of
 //! them, with 443 MB of memory.

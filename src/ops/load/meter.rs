@@ -1,4 +1,4 @@
-//! Summarises the samples of a load, in constant memory. Begin with [`LoadMeter`].
+//! Summarises the samples of a load, in constant memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tracks the leaders and the failed nodes during a load test. Begin with [`LeaderMonitor::watch`].
+//! Tracks the leaders and the failed nodes during a load test.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Access control of the client port: tokens and their roles.
 //!
 //! `http::auth` decides which request needs which role. Only SHA-256 digests of tokens are kept,
-//! and tokens are never printed. Begin with [`AccessControl`]. `tokens` parses the operator's file.
+//! and tokens are never printed. `tokens` parses the operator's file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

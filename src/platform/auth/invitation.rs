@@ -1,5 +1,4 @@
-//! Invitations, with which a new node joins a cluster whose secret it does not know. Begin with
-//! [`Invitation`].
+//! Invitations, with which a new node joins a cluster whose secret it does not know.
 //!
 //! An invitation has a public id and a key of 128 bits, which members derive from that id and the
 //! cluster's secret. The key replaces the secret in one Noise handshake, so both sides prove that

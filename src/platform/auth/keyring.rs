@@ -1,5 +1,4 @@
 //! The secrets that a node accepts from its peers, and their replacement while the node runs.
-//! Begin with [`Keyring`].
 //!
 //! The operator replaces a secret in two steps, each on every node:
 //! 1. Write the new secret to `FILE.new`. The node accepts both, and tries the new one first.

@@ -1,4 +1,4 @@
-//! The client's side of TLS: which certificates a command accepts. Begin with [`RootCerts`].
+//! The client's side of TLS: which certificates a command accepts.
 
 use std::path::Path;
 use std::sync::Arc;

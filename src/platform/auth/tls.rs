@@ -1,5 +1,4 @@
-//! Serves the operator's certificate on the client port, with TLS 1.3 (RFC 8446). Begin with
-//! [`Tls`].
+//! Serves the operator's certificate on the client port, with TLS 1.3 (RFC 8446).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

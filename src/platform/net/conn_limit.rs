@@ -1,4 +1,4 @@
-//! Limits the connections of a port, or its streams. Begin with [`ConnLimiter::acquire`].
+//! Limits the connections of a port, or its streams.
 //!
 //! One address gets half of them, and all other machines together get three quarters. So one
 //! attacker shuts out no other client or peer, and several do not shut out the node's own machine.

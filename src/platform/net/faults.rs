@@ -1,5 +1,5 @@
 //! Injects network faults: drops the traffic of all or some peers, in one or both directions, or
-//! refuses new connections. Begin with [`FaultGate`].
+//! refuses new connections.
 //!
 //! Dropped traffic behaves as if a cable were unplugged: the sender waits until its own deadline.
 //! Messages that are pending when the fault ends are delivered, like TCP retransmissions.

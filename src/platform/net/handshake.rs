@@ -1,5 +1,5 @@
-//! Transport security between a socket and HTTP: TLS for clients, and Noise for peers. Begin with
-//! `accept`. `dial` has the client's side.
+//! Transport security between a socket and HTTP: TLS for clients, and Noise for peers. `dial` has
+//! the client's side.
 
 use std::io;
 

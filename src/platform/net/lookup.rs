@@ -1,5 +1,4 @@
-//! Looks up a host name without loading code into this process. Begin with [`lookup`]. `dns` caches
-//! the results.
+//! Looks up a host name without loading code into this process. `dns` caches the results.
 //!
 //! `getaddrinfo` loads the modules in `/etc/nsswitch.conf`, and with them the machine's own glibc.
 //! A static binary does not survive that. So on Linux a child process, `getent`, asks those

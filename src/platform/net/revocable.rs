@@ -1,5 +1,4 @@
-//! Ends a connection when the node drops the secret that authenticated it. Begin with
-//! [`RevocableStream`].
+//! Ends a connection when the node drops the secret that authenticated it.
 
 use std::io;
 use std::pin::Pin;

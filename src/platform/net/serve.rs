@@ -1,4 +1,4 @@
-//! Accepts connections and serves HTTP/1.1 over them, for both ports. Begin with [`serve`].
+//! Accepts connections and serves HTTP/1.1 over them, for both ports.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,5 +1,5 @@
 //! A stub resolver (RFC 1123, section 6.1.3.1) for machines without `getent`. It reads
-//! `/etc/hosts`, and then asks the name servers in `/etc/resolv.conf`. Begin with [`resolve`].
+//! `/etc/hosts`, and then asks the name servers in `/etc/resolv.conf`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;

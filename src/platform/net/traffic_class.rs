@@ -1,4 +1,4 @@
-//! Marks Raft's packets, so that Wi-Fi queues them apart from images. Begin with [`TrafficClass`].
+//! Marks Raft's packets, so that Wi-Fi queues them apart from images.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
-//! Watches how responses are written: ends those that stall, and tells when one is sent. Begin
-//! with [`WatchedStream`].
+//! Watches how responses are written: ends those that stall, and tells when one is sent.
 
 use std::io;
 use std::pin::Pin;

@@ -1,6 +1,5 @@
 //! A bounded queue between the threads that log and the output, which may block for any time: a
-//! terminal after Ctrl-S, a pipe that nobody reads, or a file on a stuck disk. Begin with
-//! [`LogQueue`].
+//! terminal after Ctrl-S, a pipe that nobody reads, or a file on a stuck disk.
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Warnings for the operator, which the node's status shows until they are cleared. Begin with
-//! [`Warnings`].
+//! Warnings for the operator, which the node's status shows until they are cleared.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

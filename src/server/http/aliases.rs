@@ -1,5 +1,5 @@
 //! The paths from before `/api/v1`. A request gets its current path before it is authorized and
-//! routed. Begin with [`current_uri`].
+//! routed.
 
 use http::Uri;
 

@@ -1,4 +1,4 @@
-//! Reads the body of a request into one buffer, within its limits. Begin with [`Upload`].
+//! Reads the body of a request into one buffer, within its limits.
 //!
 //! The body of a rejected request is drained before the response is sent. Most clients finish
 //! sending before they read, and would otherwise see a connection reset instead of the error.

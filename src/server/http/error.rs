@@ -1,5 +1,5 @@
 //! Maps errors to HTTP statuses and error codes. All variants are matched without `_`, so that a
-//! new error cannot become a 500 by accident. Begin with [`respond`].
+//! new error cannot become a 500 by accident.
 
 use http::StatusCode;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};

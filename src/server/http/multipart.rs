@@ -1,4 +1,4 @@
-//! Parses the fields of a multipart form (RFC 7578). Begin with [`Fields::parse`].
+//! Parses the fields of a multipart form (RFC 7578).
 
 use std::convert::Infallible;
 use std::fmt::Display;

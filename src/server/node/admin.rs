@@ -1,5 +1,5 @@
 //! Executes admin requests. A fault is injected on its target node. Leadership and membership
-//! changes are forwarded to the leader. Begin with [`run`].
+//! changes are forwarded to the leader.
 
 use std::io::{self, Read as _, Write as _};
 use std::process::{Child, Stdio};

@@ -1,5 +1,4 @@
-//! Collects the histories of all members, from which the dashboard replays a failover. Begin with
-//! [`start`].
+//! Collects the histories of all members, from which the dashboard replays a failover.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Keeps the index of images up to date in the background, and takes its memory from that of the
-//! jobs. Begin with [`run`].
+//! jobs.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Shows other threads that the Raft runtime works, and ends a process that does not stop by
-//! itself. Begin with [`refresh_status`] and [`enforce_stop`].
+//! itself.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Adds the state of this machine's network and clock to the node's status. Begin with
-//! [`MachineWatch::check`].
+//! Adds the state of this machine's network and clock to the node's status.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Compares the membership table with Raft's configuration, and warns of what
-//! an operator must finish. Begin with [`update_warnings`].
+//! an operator must finish.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Refuses the data directories of versions 0.1.0 to 0.3.0, and those that version 0.4.0 has not
-//! finished upgrading. Running them could lose records or protection. Begin with [`refuse`].
+//! finished upgrading. Running them could lose records or protection.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Decides whether this node is a member that has caught up, and which role it shows before it
-//! belongs to a cluster. Begin with [`CatchUp`].
+//! belongs to a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

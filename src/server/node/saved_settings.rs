@@ -1,4 +1,4 @@
-//! Saves where this member and its peers are. Begin with [`keep_current`].
+//! Saves where this member and its peers are.
 //!
 //! The node reads that from its data directory at its next start. Commands read it
 //! from the user's state directory while the node is down.

@@ -1,5 +1,4 @@
-//! Removes erased names from this node's files, and confirms that for all members. Begin with
-//! [`Scrubber`].
+//! Removes erased names from this node's files, and confirms that for all members.
 //!
 //! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
 //! files. So each node that applies an erasure purges its log and compacts its store. A node that

@@ -1,5 +1,5 @@
 //! The node's certificate and cluster secret: reads them at the start, reloads them when
-//! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
+//! they change, and warns the operator about problems with them.
 
 use std::sync::Arc;
 use std::time::Duration;

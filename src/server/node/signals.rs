@@ -1,5 +1,4 @@
-//! Handles the signals SIGINT and SIGTERM (stop) and SIGHUP (the terminal was closed). Begin with
-//! [`on_stop`].
+//! Handles the signals SIGINT and SIGTERM (stop) and SIGHUP (the terminal was closed).
 //!
 //! SIGHUP stops the node only if stderr is a terminal. Under a supervisor or `nohup`, it is
 //! ignored: the node reloads its files automatically. The `ctrlc` crate handles only SIGINT here,

@@ -1,5 +1,4 @@
-//! Records the sequence number of the last durable write, in a small file next to the store. Begin
-//! with [`SeqFile`].
+//! Records the sequence number of the last durable write, in a small file next to the store.
 //!
 //! After each synced write, and before the write is acknowledged, its sequence number is written to
 //! this file. At the next start, the store must contain at least that many writes. Without this

@@ -1,4 +1,4 @@
-//! Notices that the files of an open store were deleted or replaced. Begin with [`FileWatch`].
+//! Notices that the files of an open store were deleted or replaced.
 //!
 //! RocksDB keeps its files open, so its writes and fsyncs still succeed after that. But a restart
 //! would not find them.

@@ -1,5 +1,5 @@
 //! Checks RocksDB's write-ahead log before RocksDB opens it, because RocksDB would silently skip
-//! some kinds of corruption. Begin with [`recover`].
+//! some kinds of corruption.
 //!
 //! **Torn tail.** After a power cut, any unsynced data may be missing: the end of a file, a sector
 //! in its middle (read as zeros), or the end of an older file although the next has records.

@@ -1,4 +1,4 @@
-//! Caches the embedder and the detector of each watermark key. Begin with [`WatermarkCodecs`].
+//! Caches the embedder and the detector of each watermark key.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! Gives the tracer access to the ledger's copies and keys. Begin with [`Service::copy_index`].
+//! Gives the tracer access to the ledger's copies and keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Erases a recipient's name from the ledger and from the disks. Begin with [`Service::forget`].
+//! Erases a recipient's name from the ledger and from the disks.
 
 use std::collections::BTreeMap;
 

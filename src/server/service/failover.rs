@@ -1,4 +1,4 @@
-//! Makes the timeline of the cluster's last failover. Begin with [`Service::last_failover`].
+//! Makes the timeline of the cluster's last failover.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Lists and searches records, newest first. Begin with [`Service::records`].
+//! Lists and searches records, newest first.
 
 use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::RecordFilter;

@@ -1,5 +1,4 @@
-//! Gives this node's own binary to an invited machine that has nothing installed. Begin with
-//! [`Service::download_program`].
+//! Gives this node's own binary to an invited machine that has nothing installed.
 
 use std::fs::File;
 use std::io::{self, Read as _};

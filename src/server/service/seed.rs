@@ -1,4 +1,4 @@
-//! The secret seed of an embed. Begin with [`Service::new_seed`].
+//! The secret seed of an embed.
 //!
 //! A record has the hash of its stego image. Whoever could compute that image could test guesses of
 //! the embedded file and the passphrase. So the image depends on a key that only the nodes have.

@@ -1,5 +1,4 @@
-//! Serves the status that the Raft runtime publishes, but only while it is current. Begin with
-//! [`Service::status`].
+//! Serves the status that the Raft runtime publishes, but only while it is current.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

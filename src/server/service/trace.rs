@@ -1,4 +1,4 @@
-//! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
+//! Traces a file to the copies from which it was made.
 
 use std::sync::Arc;
 

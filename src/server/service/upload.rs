@@ -1,4 +1,4 @@
-//! Reads the header of an uploaded image, once for each request. Begin with [`Service::inspect`].
+//! Reads the header of an uploaded image, once for each request.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Chooses the JPEG quality for a cover. Begin with [`earlier_steps`].
+//! Chooses the JPEG quality for a cover.
 //!
 //! The coefficients of a decoded JPEG lie at multiples of its quantisation steps. Finer steps would
 //! leave some values unused, and each change that produces one would be proof of embedding.

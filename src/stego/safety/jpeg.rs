@@ -1,4 +1,4 @@
-//! Computes the safe size of a JPEG from its luma coefficients. Begin with [`safe_size`].
+//! Computes the safe size of a JPEG from its luma coefficients.
 
 use stegcluster_imaging::dct::decode_block;
 use stegcluster_imaging::jpeg::DctPlane;

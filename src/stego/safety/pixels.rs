@@ -1,4 +1,4 @@
-//! Computes the safe size of a cover's pixels. Begin with [`safe_size`].
+//! Computes the safe size of a cover's pixels.
 //!
 //! A change by 1 is hard to detect only in a camera's noise. The payload that a detector misses
 //! grows with the square root of the number of such pixels (Ker, Pevný, Kodovský, Fridrich 2008,

@@ -1,5 +1,4 @@
-//! Correlates against all issued ids when a watermark is too weak to decode. Begin with
-//! [`likely_ids`].
+//! Correlates against all issued ids when a watermark is too weak to decode.
 //!
 //! Write a code word as a square of 32 × 32 bits. All information bits of our polar code lie in
 //! eight of its rows, so a column has only 256 possible values. One byte, its *symbol*, says which.

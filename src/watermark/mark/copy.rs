@@ -1,4 +1,4 @@
-//! Makes watermarked copies of an image file, and checks them. Begin with [`HostImage::open`].
+//! Makes watermarked copies of an image file, and checks them.
 //!
 //! In a JPEG only the luma's DCT coefficients change. Any other image is decoded and encoded again.
 

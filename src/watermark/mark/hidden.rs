@@ -1,4 +1,4 @@
-//! Removes the image under transparent pixels. Begin with [`clear_hidden_colours`].
+//! Removes the image under transparent pixels.
 //!
 //! A cut-out often keeps the whole photo in its colour channels. A record describes only what a
 //! viewer shows, so a leak of the rest could not be traced.

@@ -1,5 +1,4 @@
-//! Reads the watermark from the weight of text and lines, without the original. Begin with
-//! [`stroke_residual`].
+//! Reads the watermark from the weight of text and lines, without the original.
 //!
 //! In unmarked text, neighbouring strokes are about equally dark. So a stroke that is lighter than
 //! those around it is evidence of a positive signal. The constants were tuned on eight pages of

@@ -1,5 +1,4 @@
-//! Weights each frequency of each small area by how little of the image it holds. Begin with
-//! [`whitening_prefilter`].
+//! Weights each frequency of each small area by how little of the image it holds.
 //!
 //! An edge or a strand of hair drowns the watermark only in a few DCT coefficients. The matched
 //! filter for such noise divides each coefficient by its variance (Depovere, Kalker and Linnartz,

@@ -1,5 +1,5 @@
 //! Tests whether a named copy's fingerprint lies in only a part of the image. Somebody may have
-//! blended a published crop of that copy into the original. Begin with [`marked_share`].
+//! blended a published crop of that copy into the original.
 //!
 //! The test takes the rectangles with the highest scores as the marked part. It reports them only
 //! if the fingerprint is certainly missing from the rest. It never adds or withdraws a name, so

@@ -1,4 +1,4 @@
-//! The standard normal distribution: its tail, and one score from two. Begin with [`combine`].
+//! The standard normal distribution: its tail, and one score from two.
 
 use std::f64::consts::{LN_2, SQRT_2, TAU};
 

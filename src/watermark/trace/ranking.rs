@@ -1,4 +1,4 @@
-//! Chooses, among many originals, those that a suspect may show. Begin with [`Ranking`].
+//! Chooses, among many originals, those that a suspect may show.
 //!
 //! A trace aligns each of its originals with thousands of keypoints. The ranking does the same with
 //! the few hundred coarsest, and keeps only how well they fit. It reads no watermark.

@@ -1,5 +1,5 @@
 //! Scores all copies of a recorded image, once the search has proposed where it lies in the
-//! suspect. Begin with [`Scorer::score`].
+//! suspect.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! Searches a suspect image for recorded copies. Begin with [`trace`].
+//! Searches a suspect image for recorded copies.
 //!
 //! Each step proposes where a recorded image may lie, and `scorer.rs` decides. The steps run from
 //! cheap to expensive, until named copies explain nearly all of the suspect:

@@ -1,5 +1,5 @@
 //! Tests whether a named copy reached the suspect only through a small image, which anybody may
-//! have downloaded. Begin with [`apply`].
+//! have downloaded.
 //!
 //! The *share* of a copy is its strength in the suspect's detail, divided by its strength in the
 //! coarse band (see [`crate::verify::detail`]). A copy loses its name only if that share is

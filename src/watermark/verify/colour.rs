@@ -1,4 +1,4 @@
-//! Finds another picture in the colours of a suspect image. Begin with [`foreign_share`].
+//! Finds another picture in the colours of a suspect image.
 //!
 //! The watermark is in the luma. A forger can keep a faint copy there, and show another photo in
 //! the chroma. An honest edit changes each colour by a rule, so the original predicts its chroma.

@@ -1,5 +1,5 @@
 //! Measures how much of a fingerprint lies in each size of a suspect's detail. It needs the
-//! original. Begin with [`Detail::strengths`].
+//! original.
 //!
 //! Scaling, filters and compression cannot tell a watermark from the image's own detail, so they
 //! pass both with about the same gain. The *strength* of a fingerprint is its amplitude divided by

@@ -1,5 +1,4 @@
-//! Compares a suspect image with one recorded image at one position. Begin with
-//! [`Observation::blind`] or [`Observation::informed`].
+//! Compares a suspect image with one recorded image at one position.
 
 use std::cell::OnceCell;
 

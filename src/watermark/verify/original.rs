@@ -1,5 +1,5 @@
 //! Informed detection: subtracts the original from a suspect image, so that little but the
-//! watermark remains. Begin with [`Original`].
+//! watermark remains.
 
 use std::cell::OnceCell;
 use std::sync::OnceLock;

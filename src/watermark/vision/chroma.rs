@@ -1,4 +1,4 @@
-//! The colours of an image, without its luma. Begin with [`Chroma::new`].
+//! The colours of an image, without its luma.
 
 use stegcluster_imaging::decode::{Image, Shape};
 use stegcluster_imaging::luma::chroma;

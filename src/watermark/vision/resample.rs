@@ -1,5 +1,4 @@
-//! Rectifies a part of an image: undoes a homography and a smooth displacement. Begin with
-//! [`Resampler`].
+//! Rectifies a part of an image: undoes a homography and a smooth displacement.
 
 use std::array::from_fn;
 

@@ -1,5 +1,4 @@
-//! The CSV file that lists the copies in a directory, for a mail merge. Begin with
-//! [`Manifest::open`].
+//! The CSV file that lists the copies in a directory, for a mail merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

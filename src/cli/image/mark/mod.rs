@@ -1,5 +1,4 @@
-//! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with
-//! [`run`].
+//! `stegcluster mark`: creates a watermarked copy of an image for each recipient.
 //!
 //! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the
 //! copies that are missing, and lists them in a `manifest`. `existing` decides what happens if a

@@ -1,4 +1,4 @@
-//! Decides the path of every copy, before any node is asked. Begin with [`plan`].
+//! Decides the path of every copy, before any node is asked.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`].
+//! `stegcluster trace`: finds the recipients of leaked images.
 //!
 //! `originals` traces with the files that the user has named, and `remembered` with those that
 //! `mark` has listed. `stegcluster_report` words the result.

@@ -1,5 +1,4 @@
-//! Traces an image with the originals that `mark` has listed on this machine. Begin with
-//! [`Remembered::refine`].
+//! Traces an image with the originals that `mark` has listed on this machine.
 //!
 //! The list may have thousands of files. A blind trace usually shows which one is needed, and no
 //! other is opened. If it names nobody, all files are ranked, the newest first.

@@ -1,4 +1,4 @@
-//! The head that `backup create` prints and `backup verify --head` takes. Begin with [`SavedHead`].
+//! The head that `backup create` prints and `backup verify --head` takes.
 
 use std::fmt;
 use std::str::FromStr;

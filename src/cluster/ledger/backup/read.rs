@@ -1,4 +1,4 @@
-//! Reads and verifies a backup as a stream. Begin with [`read`].
+//! Reads and verifies a backup as a stream.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _};

@@ -1,4 +1,4 @@
-//! Writes a backup. Begin with [`Ledger::backup`].
+//! Writes a backup.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Keeps a node alive whose files were deleted or replaced. Begin with [`run_replica`].
+//! Keeps a node alive whose files were deleted or replaced.
 //!
 //! Such a node leaves Raft, and acknowledges nothing. But it must not exit: its open files may be
 //! the last copy of the ledger, and a backup can still read them.

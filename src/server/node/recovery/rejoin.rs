@@ -1,4 +1,4 @@
-//! Rejoins the cluster as a new member after data loss or a disk rollback. Begin with [`rejoin`].
+//! Rejoins the cluster as a new member after data loss or a disk rollback.
 //!
 //! The node must not vote under its old Raft id: it may have lost a vote or acknowledged entries.
 //! It requests a new id, which a majority commits without this node's vote. Only then does it

@@ -1,5 +1,5 @@
 //! This node's view of the cluster status. The peer checks bring the status of the members, and
-//! this module polls the other nodes. Begin with [`StatusPublisher::publish`].
+//! this module polls the other nodes.
 
 mod report;
 

@@ -1,4 +1,4 @@
-//! A Viterbi search with 16-bit path weights. Begin with [`Trellis::solve_wide`].
+//! A Viterbi search with 16-bit path weights.
 //!
 //! The 8-bit search of `trellis` clamps costs at about 8 times that of a typical change. It cannot
 //! tell a weak texture from a clear sky, which costs hundreds of times more, and changes both.

@@ -1,4 +1,4 @@
-//! Finds a photo between plain bars, as in a story or in a screenshot. Begin with [`candidates`].
+//! Finds a photo between plain bars, as in a story or in a screenshot.
 //!
 //! The reader needs the photo's edges to within a pixel. A dark photo has no visible edge beside a
 //! black bar, so there are several candidates, and only the key tells which one is right.

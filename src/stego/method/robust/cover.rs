@@ -1,4 +1,4 @@
-//! The JPEG to which a robust embed adds its change. Begin with [`RobustCover::open`].
+//! The JPEG to which a robust embed adds its change.
 //!
 //! A JPEG cover keeps its coefficients, so that no second compression costs quality. Any other
 //! cover is compressed first. So is one that must be converted to sRGB: many services do that, and

@@ -1,4 +1,4 @@
-//! Sends an image through a real scaler and a real encoder. Begin with [`Route::send`].
+//! Sends an image through a real scaler and a real encoder.
 //!
 //! Both ring around sharp edges. Beside white or black, half of that ringing is clipped, which
 //! shifts the low frequencies. The model in `channel` is faster, but too coarse to show this.

@@ -1,4 +1,4 @@
-//! Reads a robust payload from a frame. Begin with [`read`].
+//! Reads a robust payload from a frame.
 //!
 //! The pilots reveal the image's orientation and the quantisation step. An [`Equaliser`] then
 //! undoes what scalers and colour conversions did, with more known bits after each stage of

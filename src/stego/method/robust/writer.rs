@@ -1,4 +1,4 @@
-//! Finds the change that puts a payload into a cover. Begin with [`Writer::search`].
+//! Finds the change that puts a payload into a cover.
 //!
 //! Each carrier must move near a point of its lattice (dither modulation; Chen, Wornell 2001). The
 //! other coefficients are free, and serve to move the change into texture. A reader needs to know

@@ -1,4 +1,4 @@
-//! Finds the cells of a regular grid, such as a gallery. Begin with [`cells`].
+//! Finds the cells of a regular grid, such as a gallery.
 //!
 //! The edges of a cell continue past its corners, so the search for outlines prefers whole rows and
 //! columns. Their sides give the grid.

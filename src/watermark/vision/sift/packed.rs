@@ -1,4 +1,4 @@
-//! Stores [`Features`] in a seventh of their memory, as plain bytes. Begin with [`PackedFeatures`].
+//! Stores [`Features`] in a seventh of their memory, as plain bytes.
 //!
 //! Each value of a descriptor gets four bits. That changes the similarity of two descriptors by
 //! less than 0.02, which is little beside the changes of a leak.

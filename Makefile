@@ -22,7 +22,7 @@ WITH_FLAGS := env DEV='$(DEV)' HUGE_PAGES='$(HUGE_PAGES)' $(WITH_RUST)
 BINARY := $(or $(STEGCLUSTER),$(TARGET_DIR)/release/stegcluster)
 BUILD_BINARY := $(if $(STEGCLUSTER),,build)
 
-.PHONY: help demo test install check test-slow browser-test sim setup clean \
+.PHONY: help demo test install uninstall check test-slow browser-test sim setup clean \
   build static reader package release pictures fuzz audit bench-links bench-class bench-marks
 
 # The default target lists the headings and the descriptions that follow two hash signs.
@@ -46,6 +46,9 @@ PREFIX ?= /usr/local
 # Only the copying needs root, so that the build never leaves files of root in the clone.
 install: build ## Build, and put the binary, man pages and completions under PREFIX (/usr/local)
 	@./packaging/scripts/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
+
+uninstall: ## Remove what `make install` has copied to PREFIX; this deletes no data
+	@./packaging/scripts/install.sh --remove "$(DESTDIR)$(PREFIX)"
 
 ## While you change the code
 

@@ -104,3 +104,20 @@ fn scripts_and_tests_pass_on_the_same_few_variables() {
     let mut with_script = Command::new(format!("{}{script}", env!("CARGO_MANIFEST_DIR")));
     assert_eq!(variables(with_script.arg("env")), known);
 }
+
+#[test]
+fn uninstall_removes_exactly_what_was_installed() {
+    let dir = Workspace::new();
+    let kept = ["my prefix/bin/other", "my prefix/share/stegcluster/node/cluster.secret"];
+    for file in kept {
+        dir.write(file, "keep this");
+    }
+    let root = env!("CARGO_MANIFEST_DIR");
+    dir.ok(&format!("'{root}/packaging/scripts/install.sh' note.txt \"$PWD/my prefix\""));
+    assert!(dir.path("my prefix/share/man/man1/stegcluster-serve.1").exists());
+
+    let uninstall = format!("make -s -C '{root}' uninstall PREFIX=\"$PWD/my prefix\"");
+    dir.ok(&uninstall);
+    assert_eq!(dir.ok("find 'my prefix' -type f | sort").lines().collect::<Vec<_>>(), kept);
+    assert!(!dir.run(&uninstall).status.success());
+}

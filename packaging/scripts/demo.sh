@@ -141,3 +141,19 @@ if [ ${#missing_tools[@]} != 0 ]; then
   echo "The demo skipped some steps, because these tools are missing: ${missing_tools[*]}."
   echo "To see those steps, install the tools with 'packaging/scripts/setup.sh demo', and run the demo again."
 fi
+
+step "Now try the commands yourself. They need no second build"
+echo "The demo has stopped its nodes. Run this line in two terminals, so that both find the demo's binary:"
+echo
+printf '  export PATH=%q:"$PATH"\n' "${binary%/*}"
+echo
+echo "Start three temporary nodes in the first terminal:"
+echo
+echo "  stegcluster serve --local 3"
+echo
+echo "Then run these commands in the second terminal:"
+echo
+echo "  stegcluster status"
+echo "  stegcluster kill-leader --wait"
+echo "  stegcluster bench --clients 20 --reqs 200"
+echo "  stegcluster failover-drill --iterations 5"

@@ -335,6 +335,11 @@ fn demo_passes_without_its_optional_tools_and_says_so() {
     assert!(dir.path().join("leak.html").exists() && dir.path().join("drill.html").exists());
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("these tools are missing: curl djpeg jpegtran."), "{text}");
+
+    let export = text.lines().find(|line| line.contains("export PATH=")).unwrap();
+    let found =
+        known_command("bash").args(["-c", &format!("{export}; type -P stegcluster")]).output();
+    assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout).trim(), BINARY);
 }
 
 /// A browser test plays the exercises.

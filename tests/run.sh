@@ -6,6 +6,7 @@
 #   tests/run.sh slow            make test-slow
 #   tests/run.sh simulation      make sim
 #   tests/run.sh static BINARY   the step `guide` of make release
+#   tests/run.sh upgrade OLD NEW the step `upgrade` of make release, with two static binaries
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -94,6 +95,11 @@ static() {
     ./tests/with-namespaces.sh "${runner[@]}" --test cluster -- --include-ignored guide::readme \
     guide::invited guide::four_tests commands::every_example \
     deployment_guide::bare laptops::three_laptops "${guide_tests[@]}"
+}
+
+upgrade() {
+  STEGCLUSTER_TEST_NO_SKIP=1 STEGCLUSTER_TEST_OLD_BINARY=$1 STEGCLUSTER_TEST_BINARY=$2 \
+    ./tests/with-namespaces.sh cargo test "${dev[@]}" --test cluster -- --ignored --nocapture operate::upgrade
 }
 
 "${@:?name a suite}"

@@ -4,6 +4,7 @@
 #
 #   static      builds the static binary with the reader
 #   guide       runs the README, the help's examples and the guide's four tests with that binary
+#   upgrade     upgrades a running cluster from the previous release under load, and goes back
 #   reader      compares the reader with `extract`, in Chromium and in Firefox
 #   pictures    makes the pictures in docs/ again
 #   package     builds the files for download
@@ -16,20 +17,21 @@
 # STEPS='deb sim'      runs only these steps, after `static` if they test the binary
 # CASES=DIR            has further tests. Each gets STEGCLUSTER and PHOTOS=DIR, and passes with 0
 # STEGCLUSTER=BINARY   is tested instead of a new build
-# OLD=BINARY           is a static build of the previous release, which `deb` builds otherwise
+# OLD=BINARY           is a static build of the previous release, which is built otherwise
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit
 trap 'exit 130' INT
 
-# The previous release, from which `deb` upgrades.
+# The previous release, from which `upgrade` and `deb` start.
 OLD_COMMIT=4bb7e042
-ALL_STEPS="static guide reader pictures package deb container kubernetes sim"
+ALL_STEPS="static guide upgrade reader pictures package deb container kubernetes sim"
 
 setup=packaging/scripts/setup.sh
 target_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
 static_path=$(uname -m)-unknown-linux-gnu/release/stegcluster
 binary=$(realpath -m "${STEGCLUSTER:-$target_dir/$static_path}")
+old_binary=$(realpath -m "${OLD:-$target_dir/$OLD_COMMIT/stegcluster}")
 
 fail() { echo "release: $*" >&2; exit 2; }
 
@@ -41,6 +43,12 @@ step_static() { make reader static; }
 step_guide() {
   $setup demo jq namespaces
   tests/run.sh static "$binary"
+}
+
+step_upgrade() {
+  $setup demo jq namespaces
+  need_previous_release
+  tests/run.sh upgrade "$old_binary" "$binary"
 }
 
 step_reader() {
@@ -55,11 +63,10 @@ step_package() { make package; }
 
 step_deb() {
   local debian=$tools_dir/debian-12 debs=$target_dir/test-deb
-  local old=${OLD:-$target_dir/$OLD_COMMIT/stegcluster}
   $setup containers python cargo-deb
   [ -d "$debian" ] || bootstrap_debian "$debian"
-  [ -n "${OLD:-}" ] || [ -x "$old" ] || build_previous_release "$target_dir/$OLD_COMMIT"
-  tests/packaging/build-debs.sh $OLD_COMMIT "$old" "$binary" "$debs"
+  need_previous_release
+  tests/packaging/build-debs.sh $OLD_COMMIT "$old_binary" "$binary" "$debs"
   tests/packaging/deb.sh "$debian" "$debs/old.deb" "$debs/new.deb"
 }
 
@@ -70,6 +77,10 @@ bootstrap_debian() {
   unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq \
     bookworm "$1.partial" >/dev/null
   mv "$1.partial" "$1"
+}
+
+need_previous_release() {
+  [ -n "${OLD:-}" ] || [ -x "$old_binary" ] || build_previous_release "$target_dir/$OLD_COMMIT"
 }
 
 build_previous_release() {

@@ -206,7 +206,7 @@ fn run_examples(machines: &mut Machines, text: &str) {
 }
 
 /// Returns the text from the heading `title` to the next heading of any level.
-fn section<'a>(page: &'a str, title: &str) -> &'a str {
+pub fn section<'a>(page: &'a str, title: &str) -> &'a str {
     let mut sections = page.split("\n##").map(|text| text.trim_start_matches(['#', ' ']));
     sections.find(|text| text.lines().next() == Some(title)).expect(title)
 }

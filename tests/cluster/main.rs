@@ -57,6 +57,8 @@ mod members;
 mod missing_files;
 mod netns;
 #[cfg(target_os = "linux")]
+mod operate;
+#[cfg(target_os = "linux")]
 #[path = "../it/pages.rs"]
 mod pages;
 mod partition;

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # the caller sets `photo`
 # The checks that the tests of the container and of the Debian package share. The caller defines the
-# function or command `stegcluster`, and sets `photo` to a HEIC file. Files go to the working
-# directory.
+# function or command `stegcluster`, sets `photo` to a HEIC file, and sets `manual` to
+# docs/operate.md. Files go to the working directory.
 
 step() { printf '\n== %s\n' "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
@@ -25,6 +25,23 @@ await() {
 expect() {
   [ "$2" = "$3" ] || fail "$1 is '$2', not '$3'"
   echo "$1: $2"
+}
+
+# Prints the first code block of a section of the manual: documented TITLE LANGUAGE.
+documented() {
+  awk -v title="$1" -v fence='```'"$2" '
+    is_inside && /^```$/ { exit }
+    is_inside { print; found = 1; next }
+    /^#+ / { sub(/^#+ /, ""); is_wanted = $0 == title }
+    is_wanted && $0 == fence { is_inside = 1 }
+    END { exit !found }' "$manual" || fail "the section '$1' of $manual has no $2 block"
+}
+
+# Runs the commands of a section of the manual, in this shell.
+run_documented() {
+  local commands
+  commands=$(documented "$1" sh)
+  eval "$commands"
 }
 
 # Prints the first value of a field in /proc/PID/status.

@@ -11,6 +11,7 @@ root=$(cd "$(dirname "$0")/../.." && pwd)
 . "$root/tests/packaging/checks.sh"
 
 photo=$root/tests/cluster/testdata/photo.heic
+manual=$root/docs/operate.md
 nodes=(n1 n2 n3)
 
 # The build context is a copy, so that the binary can have the path that the Dockerfile expects.
@@ -59,26 +60,36 @@ podman system service --time 0 unix:///run/podman.sock 2>service.log &
 await "podman listens" test -S /run/podman.sock
 
 step "1/7 Build the image, and run it alone"
-# podman's default format, OCI, has no HEALTHCHECK.
-podman build --quiet --format docker --tag alone --file context/packaging/docker/Dockerfile context
-podman run --detach --name alone --publish 127.0.0.1:8081:8081 --volume alone:/data alone >run.log 2>&1 \
-  || fail "podman run: $(cat run.log)"
-await "the image's health check passes" podman healthcheck run alone
-node=$(node_pid alone)
+(
+  cd context
+  # The binary is built already.
+  make() { :; }
+  docker() {
+    case $1 in
+      # podman's default format, OCI, has no HEALTHCHECK.
+      build) podman build --quiet --format docker "${@:2}" ;;
+      run) podman run --detach "${@:2}" ;;
+      *) podman "$@" ;;
+    esac
+  }
+  run_documented Container
+) >run.log 2>&1 </dev/null || fail "the manual's commands: $(cat run.log)"
+await "the image's health check passes" podman healthcheck run steg
+node=$(node_pid steg)
 expect "the node's user" "$(status_field "$node" Uid)" 65532
 mark_copy alone --servers "$(address n1)"
 trace_copy alone --servers "$(address n1)"
-podman exec alone /stegcluster backup create --out - >backup.jsonl || fail "backup failed"
+podman exec steg /stegcluster backup create --out - >backup.jsonl || fail "backup failed"
 grep -q '"alone"' backup.jsonl || fail "the backup lacks the copy's record"
-podman exec --interactive alone /stegcluster backup restore - <backup.jsonl || fail "restore failed"
+podman exec --interactive steg /stegcluster backup restore - <backup.jsonl || fail "restore failed"
 kill -STOP "$node"
 code=0
-podman healthcheck run alone || code=$?
+podman healthcheck run steg || code=$?
 expect "the health check's exit code for a frozen node" "$code" 1
 kill -CONT "$node"
-podman stop --time 30 alone >/dev/null
-expect "the exit code after podman stop" "$(inspect alone .State.ExitCode)" 0
-podman rm alone >/dev/null
+podman stop --time 30 steg >/dev/null
+expect "the exit code after podman stop" "$(inspect steg .State.ExitCode)" 0
+podman rm steg >/dev/null
 
 step "2/7 Start three nodes with compose.yaml"
 compose build n1

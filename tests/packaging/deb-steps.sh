@@ -7,11 +7,14 @@ set -euo pipefail
 trap '[ $? = 0 ] || journalctl --no-pager --lines 40 --unit "stegcluster@*" >&2' EXIT
 
 photo=photo.heic
+manual=operate.md
 config=/etc/stegcluster/cluster.yaml
 nodes=(n1 n2 n3)
 units=("${nodes[@]/#/stegcluster@}")
 
 package() { dpkg "$@" >dpkg.log 2>&1 </dev/null || fail "dpkg $*: $(cat dpkg.log)"; }
+# The manual calls this, and this test already runs as root.
+sudo() { "$@"; }
 property() { systemctl show --value --property "$2" "stegcluster@$1"; }
 has_property() { [ "$(property "$1" "$2")" = "$3" ]; }
 node_pid() { pgrep --parent "$(property "$1" MainPID)"; }
@@ -127,8 +130,11 @@ expect "the exit code without a ledger" "$(property n1 ExecMainStatus)" 2
 package --purge stegcluster
 
 step "6/9 Install version $(dpkg-deb --field old.deb Version), and start three nodes"
-package --install old.deb
-sed -i 's|^  n1: .*|&\n  n2: 127.0.0.1:8082\n  n3: 127.0.0.1:8083|' $config
+cp old.deb stegcluster_test.deb
+od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >secret
+run_documented "Debian package"
+sed -i '/^init: true$/d' $config
+documented "Debian package" yaml | sed -E 's/10\.0\.0\.([123]):8081/127.0.0.1:808\1/' >>$config
 cp $config edited.yaml
 systemctl enable --now "${units[@]}"
 await "the cluster is healthy" is_healthy
@@ -138,9 +144,8 @@ stegcluster embed plan.txt --out stego.png
 
 step "7/9 Upgrade to version $(dpkg-deb --field new.deb Version)"
 cp /usr/bin/stegcluster old-binary
-# The two packages have different files cluster.yaml, so dpkg would ask whether to keep the edited
-# one.
-package --force-confold --install new.deb
+cp new.deb stegcluster_test.deb
+run_documented "Upgrade the package"
 ! cmp -s old-binary /usr/bin/stegcluster || fail "both packages have the same binary"
 cmp $config edited.yaml || fail "the upgrade changed the configuration"
 await "the cluster is healthy" is_healthy

@@ -17,7 +17,7 @@ files=$work/debian/test
 mkdir "$files"
 cp "$2" "$files/old.deb"
 cp "$3" "$files/new.deb"
-cp "$root"/tests/packaging/{checks,deb-steps}.sh "$root/tests/cluster/testdata/photo.heic" "$files"
+cp "$root"/tests/packaging/{checks,deb-steps}.sh "$root/tests/cluster/testdata/photo.heic" "$root/docs/operate.md" "$files"
 
 # The unit's hardening needs SYS_ADMIN, and the test reads the nodes' /proc with SYS_PTRACE. The
 # container has no seccomp filter, so any filter of a node comes from its unit. With --privileged,

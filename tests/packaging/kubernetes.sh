@@ -6,6 +6,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 . "$root/tests/packaging/checks.sh"
 photo=$root/tests/cluster/testdata/photo.heic
+manual=$root/docs/operate.md
 mkdir "$LAB/test"
 cd "$LAB/test"
 export STEGCLUSTER_SERVERS=stegcluster-0.stegcluster,stegcluster-1.stegcluster,stegcluster-2.stegcluster
@@ -23,14 +24,9 @@ evict() {
 }
 
 step "the cluster forms"
-openssl rand -hex 32 >secret
-openssl rand -hex 32 >token
-echo "admin admin $(cat token)" >tokens
-kubectl create secret generic stegcluster --from-file=secret --from-file=token --from-file=tokens
-kubectl apply -f "$root/packaging/kubernetes/stegcluster.yaml"
-kubectl rollout status statefulset/stegcluster --timeout "${AWAIT_S}s"
+ln -s "$root/packaging" .
+run_documented Kubernetes
 await "the cluster is healthy" is_healthy
-inside stegcluster-0 status
 expect "the default memory" "$(inside stegcluster-0 serve --print-config | awk '$1 == "memory_mib:" { print $2 }')" 768
 mark_copy anna
 

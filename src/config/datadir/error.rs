@@ -43,7 +43,8 @@ pub enum DataDirError {
     #[error(
         "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
          with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
-         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade\" in operate.md",
+         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade from a version before \
+         0.6.0\" in CHANGELOG.md",
         path.display()
     )]
     OldVersion { path: PathBuf },

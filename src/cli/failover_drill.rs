@@ -34,30 +34,34 @@ const WIDTH: usize = 80;
 const FAULTS: &str = "Fault options";
 const RESULTS: &str = "Result options";
 
-/// Inject faults under load, and verify that no record is lost
+/// Make the leader fail under load, and check for lost records
 ///
-/// The drill targets the cluster that `status` shows, and prints it on the first line. On a
-/// terminal it asks for confirmation. Run it on the host of any member, as root or as the node's
-/// user; with --tokens it needs an admin token, and either TLS or all members in --servers.
-/// Crashed nodes restart even without --supervise. The
-/// drill starts temporary nodes only with --local, or if no cluster is configured or running.
+/// This drill is a test of failover: it makes the leader fail on purpose, and measures how quickly
+/// another node takes over. It tests the cluster that `status` shows, and its first line of output
+/// says which cluster that is. On a terminal it asks for confirmation. Crashed nodes restart, even
+/// if they run without `serve --supervise`. The drill starts temporary nodes only with --local, or
+/// if no cluster is configured or running.
 ///
-/// The drill injects the faults in --faults in turn. Between them, it transfers leadership until
-/// every voter has been the leader during one. At the end, it reads its test records from every
-/// node, checks the operation history, and deletes the records. Ctrl-C stops the drill early, with
-/// a report.
+/// By default, run this command on the machine of a member, as root or as the user who runs that
+/// node. If the nodes were started with `serve --tokens`, it works from any machine. It then needs
+/// an admin token, and either HTTPS or the addresses of all members in --servers.
+///
+/// The drill injects the faults in --faults in turn. Between two faults, it transfers leadership,
+/// until a fault has hit every voting node. At the end, it reads its test records from every node,
+/// checks the operation history, and deletes the records. Ctrl-C stops the drill early, with a
+/// report.
 ///
 /// The drill fails if a record is lost, if the cluster does not recover, or if 1 % or more of its
-/// requests fail. It then saves its evidence in the current directory. The time of an election
-/// depends on the machine, so it does not change the verdict.
+/// requests fail. It then saves its evidence in the current directory. A slow election alone does
+/// not fail the drill, because its duration depends on the machine.
 ///
 /// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
 /// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).
 ///
-/// Each fault has three times. ELECTED runs from the fault until another node has won the election.
-/// PAUSE is the longest time without a successful write; to measure it, the drill sends a small
-/// write up to every 4 ms. CAUGHT UP runs from the fault until the failed node is back, and has
-/// every entry.
+/// The drill measures three durations for each fault. ELECTED runs from the fault until another
+/// node has won the election. PAUSE is the longest time without a successful write; to measure it,
+/// the drill keeps writing small records, at most one every 4 ms. CAUGHT UP runs from the fault
+/// until the failed node is back and up to date.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
@@ -74,13 +78,14 @@ pub struct FailoverDrillArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
-    /// Proceed even if losing the leader breaks the quorum
+    /// Proceed even if the other nodes have no quorum without the leader, so that the cluster
+    /// cannot store records while the leader is down
     #[arg(long, help_heading = FAULTS, hide_short_help = true)]
     allow_outage: bool,
     /// Also show the steps of each failover, the medians, and the checks
     #[arg(long, short, help_heading = RESULTS, hide_short_help = true)]
     verbose: bool,
-    /// Number of faults [default: 5, or one for each of --faults if those are more]
+    /// Number of faults [default: 5, or the length of the list in --faults if it is longer]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     iterations: Option<u32>,
     // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.

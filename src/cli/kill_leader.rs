@@ -28,12 +28,20 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Kill the leader, and show a timeline of the failover
 ///
-/// With --signal crash, the leader exits immediately. With term, it transfers leadership first.
-/// With freeze, it stops, and resumes after --freeze-for. A node without a supervisor stays down,
-/// and the last line says how to start it; with --wait, it restarts itself. The command commits
-/// test records throughout, to measure when writes resume. Run it on the host of any member, as
-/// root or as the node's user. If the nodes use --tokens, it needs an admin token, and either TLS
-/// or all members in --servers. It then works from any host.
+/// A failover is the election of a new leader after the old leader has failed. This command keeps
+/// writing test records, to measure when the cluster accepts writes again.
+///
+/// With --signal crash, the leader exits immediately. With --signal term, it transfers leadership
+/// before it exits. With --signal freeze, it is suspended, and resumes after the time in
+/// --freeze-for.
+///
+/// A node that has exited starts again only if it has a supervisor, such as systemd or
+/// `serve --supervise`, or if you give --wait. Otherwise it stays down, and the last line of the
+/// output says how to start it.
+///
+/// By default, run this command on the machine of a member, as root or as the user who runs that
+/// node. If the nodes were started with `serve --tokens`, it works from any machine. It then needs
+/// an admin token, and either HTTPS or the addresses of all members in --servers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -48,10 +56,11 @@ pub struct KillLeaderArgs {
     /// How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)
     #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Crash)]
     signal: KillSignal,
-    /// Restart the old leader if it has no supervisor, and wait until it has caught up
+    /// Restart the old leader if nothing else does, and wait until it is up to date
     #[arg(long)]
     wait: bool,
-    /// Proceed even if losing the leader breaks the quorum
+    /// Proceed even if the other nodes have no quorum without the leader, and so cannot store
+    /// records
     #[arg(long)]
     allow_outage: bool,
     /// With --signal freeze: the time until the leader resumes

@@ -41,10 +41,17 @@ use self::image::{capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
 use self::output::destination;
 
-/// A fault-tolerant steganography and watermarking service on Raft
+/// A fault-tolerant steganography and watermarking service
 ///
-/// `serve` runs a node, standalone or in a cluster of three or five. `embed` and `extract` hide
-/// files in images. `mark` and `trace` watermark images and trace leaks.
+/// `embed` hides a file in an image, and `extract` gets it back. `mark` gives each recipient a copy
+/// of an image with its own invisible watermark. If a copy leaks, `trace` finds out whose copy it
+/// was.
+///
+/// `serve` runs a node, alone or as a member of a cluster of three or five. Each member stores the
+/// ledger: the database that records who got which copy. The members use the Raft algorithm to
+/// elect a leader, and to agree on each new record. For this they need a quorum: more than half of
+/// the voting nodes must run and reach each other, such as two of three. Without a quorum, the
+/// cluster cannot store new records.
 ///
 /// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or
 /// after its name.

@@ -48,18 +48,21 @@ pub(super) struct NodeSettings {
     pub raft_listen: Option<String>,
     /// All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...
     ///
-    /// The flag may leave out this node. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080.
+    /// With --peers, you may leave this node itself out of the list. PORT defaults to 8081, and
+    /// RAFT_PORT to PORT minus 3080.
     #[arg(long = "peers", env = "STEGCLUSTER_PEERS", value_name = "LIST", action = ArgAction::Append)]
     pub nodes: Option<NodeList>,
     /// Begin a ledger, unless this node has one
     ///
-    /// With --listen 0.0.0.0, other machines can join by invitation.
+    /// This starts a new cluster with this node as its only member, and with an empty database of
+    /// records. If the node already has a ledger, it keeps it. With --listen 0.0.0.0, other
+    /// machines can join by invitation.
     #[arg(long)]
     pub init: bool,
-    /// Any members, as HOST[:PORT][/RAFT_PORT],...
+    /// Members to contact, as HOST[:PORT][/RAFT_PORT],...
     ///
-    /// A new node also needs --invitation. A member needs this only after all addresses have
-    /// changed.
+    /// One running member of the cluster is enough. A new node also needs --invitation. A node that
+    /// is already a member needs --join only if the addresses of all members have changed.
     #[arg(long, env = "STEGCLUSTER_JOIN", value_name = "LIST", value_parser = parse_contacts)]
     pub join: Option<Contacts>,
     /// The invitation that `stegcluster members invite` printed
@@ -67,8 +70,8 @@ pub(super) struct NodeSettings {
     pub invitation: Option<Invitation>,
     /// The node's data directory [default: ~/.local/share/stegcluster/node]
     ///
-    /// A further node on one machine uses node-{id} beside it. In any path, {id} stands for the
-    /// node's name.
+    /// If you run a second node on the same machine, it uses ~/.local/share/stegcluster/node-{id}.
+    /// In any path, {id} stands for the node's name.
     #[arg(long, env = "STEGCLUSTER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }
@@ -108,25 +111,33 @@ pub struct Settings {
     /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = values::solo_after, help_heading = CLUSTER)]
     pub solo_after: SoloAfter,
-    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700
-    /// ms [default: lan]
+    /// The minimum timeouts: lan, or wan if a round trip between nodes takes over 700 ms. A node
+    /// raises its timeouts by itself on a slow network [default: lan]
     #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]
     #[arg(long = "timings", value_name = "PRESET", help_heading = CLUSTER)]
     pub timing_preset: TimingPreset,
     /// Restart the node after a crash
     #[arg(long)]
     pub supervise: bool,
-    /// Without tokens, let anyone who reaches the client port read records, mark and trace, and use
-    /// the admin token. By default only clients on the node's own machine may
+    /// Let anyone who reaches the client port read records, mark and trace. By default, only
+    /// clients on the node's own machine may do that
+    ///
+    /// Admin commands then work from any machine too, but still need the node's admin token. This
+    /// flag is for nodes that run without --tokens.
     #[arg(long, env = "STEGCLUSTER_OPEN", help_heading = SECURITY)]
     pub open: bool,
     /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The
     /// node accepts this host name, and pages from it
     #[arg(default_value = "", value_parser = values::url_or_empty)]
     pub public_url: UrlOrEmpty,
-    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
-    /// read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it
-    /// changes
+    /// Require clients to send one of the tokens in this file
+    ///
+    /// Each line is ROLE NAME TOKEN. NAME says whose token it is. TOKEN is a random text, such as
+    /// the output of `openssl rand -hex 32`. To keep the token itself out of the file, write
+    /// `sha256:` and then the token's SHA-256 hash. The node reloads the file when it changes.
+    ///
+    /// Each ROLE includes the roles before it: monitor sees the status and the metrics; read also
+    /// reads records and traces; embed also embeds, extracts and marks; admin may do everything.
     #[arg(long, env = "STEGCLUSTER_TOKENS", value_name = "FILE", help_heading = SECURITY)]
     pub tokens: Option<PathBuf>,
     #[command(flatten)]
@@ -136,9 +147,12 @@ pub struct Settings {
     #[arg(long = "cluster-secret-file", env = "STEGCLUSTER_SECRET_FILE")]
     #[arg(value_name = "FILE", help_heading = SECURITY)]
     pub secret_file: Option<PathBuf>,
-    /// Start although a restriction of the last start is missing or looser now: HTTPS, a secret
-    /// file, tokens, a listen address, public_url or --solo-after never. Later starts no longer
-    /// have it, so use this only once
+    /// Allow the node to start with less protection than it had last time
+    ///
+    /// A node normally keeps these restrictions, or refuses to start without them: HTTPS, a secret
+    /// file, tokens, its listen addresses, public_url and --solo-after never. With this flag, you
+    /// can remove or loosen them, and the change also holds for later starts. Leave the flag out
+    /// afterwards, so that the node notices if a protection is missing by mistake.
     #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
     pub allow_less_protection: bool,
     /// Number of images that are processed at once for this machine, and as many for others
@@ -167,7 +181,8 @@ pub struct Settings {
     #[arg(long = "log-format", value_name = "FORMAT", help_heading = PROCESS)]
     pub log_format: LogFormat,
     /// Log level, or levels for parts of the log. info,messages=debug shows the messages between
-    /// the nodes. Without this setting, RUST_LOG can turn on more lines
+    /// the nodes. If this is not set, the environment variable RUST_LOG can make the log more
+    /// detailed
     #[arg(id = "log.filter", default_value = "info", value_parser = values::log_filter)]
     #[arg(long = "log", env = "STEGCLUSTER_LOG_FILTER", value_name = "FILTER", help_heading = PROCESS)]
     pub log_filter: String,

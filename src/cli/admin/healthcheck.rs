@@ -15,8 +15,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Check that the node on this host serves requests
 ///
-/// Requests /readyz, which needs no token: the node must be a voter that has caught up and reaches
-/// a quorum. The container image uses this, with --solo, as its health check. To check the whole
+/// The check passes if the node is a voting member, is up to date, and reaches a quorum (more than
+/// half of the voting nodes). It sends an HTTP request for the path /readyz, which needs no token.
+/// The container image uses this command, with --solo, as its health check. To check the whole
 /// cluster, use `status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -26,7 +27,7 @@ pub struct HealthcheckArgs {
     /// The node to check: HOST:PORT or a URL [default: the nodes on this host]
     #[arg(value_name = "SERVER")]
     server: Option<Servers>,
-    /// Also accept a node in solo mode
+    /// Also accept a node in solo mode, which has no quorum and stores no new records
     #[arg(long)]
     solo: bool,
     #[command(flatten)]

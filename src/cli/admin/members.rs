@@ -35,10 +35,14 @@ use crate::output::{self, term};
 
 /// Invite, add or remove members of the cluster
 ///
-/// Once a cluster has formed, a node needs an invitation or the cluster's secret. At most
-/// five members vote; further ones are non-voting. Run these commands on the host of a member.
-/// `stegcluster status` lists the members. To replace one, invite or add the new node, and remove
-/// the old one. If the old one is down, remove it first.
+/// A member is a node that belongs to the cluster. To join a cluster that has already formed, a new
+/// node needs either an invitation (`members invite`) or the cluster's secret (`members add`). An
+/// invitation is the simpler way. At most five members vote in the election of the leader; any
+/// others have no vote.
+///
+/// Run these commands on the machine of a member. `stegcluster status` lists the members. To
+/// replace a member, invite or add the new node, and then remove the old node. If the old node is
+/// down, remove it first.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -90,46 +94,53 @@ enum NewMachine {
 
 #[derive(Debug, clap::Subcommand)]
 enum MembersCommand {
-    /// Print the line with which a new machine joins
+    /// Print the command that a new machine runs to join the cluster
     ///
-    /// Each line has an invitation that works once, and expires. Whoever has an unused one can
-    /// become a member, so send it privately. A new invitation for a name ends the earlier one. A
-    /// member that has lost its data comes back with an invitation for its own name. If the
-    /// cluster has tokens or HTTPS, the new machine needs those files too.
+    /// This prints one `serve` command for each new node. It contains an invitation, which works
+    /// once and expires after the time in --valid-for. Whoever has an unused invitation can become
+    /// a member, so send it privately.
+    ///
+    /// A new invitation for a name cancels the earlier invitation for that name. If a member has
+    /// lost its data, invite it again under its own name. If the cluster uses tokens or HTTPS, the
+    /// new machine also needs the tokens file, or a certificate and its key.
     #[command(after_help = "Examples:
   stegcluster members invite
   stegcluster members invite anna ben --valid-for 10m")]
     Invite {
         /// The names of the new nodes [default: the members that are known to have lost their data,
-        /// and the next free names, enough for a cluster of three]
+        /// and as many unused names, such as n2 and n3, as a cluster of three needs]
         #[arg(value_name = "NAME")]
         names: Vec<NodeName>,
         /// How long the invitations are valid
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
         valid_for: Duration,
-        /// Print lines for Linux machines that lack stegcluster
+        /// Print commands that also install stegcluster, for Linux machines that lack it
         ///
-        /// Such a line downloads the node's binary with curl, checks its SHA-256, installs it as
-        /// ~/.local/bin/stegcluster, and joins. The node and this command must be the same static
-        /// binary, and the machines must have the same kind of processor.
+        /// Such a command downloads the node's binary with curl, checks its SHA-256, installs it as
+        /// ~/.local/bin/stegcluster, and joins. Run `members invite` with the same binary as the
+        /// node. That binary must be statically linked, and the machines must have the same kind of
+        /// processor.
         #[arg(long)]
         install: bool,
     },
-    /// Show how to start a new node with a node list, and wait until it has joined
+    /// Add a node that has the cluster's secret, and wait until it has joined
     ///
-    /// This allows the name to join, prints the `serve` command to run on the node's host, and then
-    /// shows the progress until the node is a member.
+    /// This tells the cluster to accept a node with this name, and prints the `serve` command to
+    /// run on the new machine. It then shows the progress until the node is a member.
+    ///
+    /// You must copy the cluster's secret to the new machine yourself; the output says where the
+    /// secret is. `members invite` is simpler, because an invited node gets the secret by itself.
     #[command(after_help = "Examples:
   stegcluster members add n4=10.0.0.4:8081")]
     Add {
-        /// The new node and its client address
+        /// The new node's name, and the address at which clients reach it
         #[arg(value_name = "NAME=HOST[:PORT]")]
         node: NewNode,
     },
     /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
     ///
     /// The node need not respond. If it runs, it exits. Its data directory may then be deleted. The
-    /// removal is rejected if the remaining voters would have no responding majority.
+    /// cluster rejects the removal unless more than half of the remaining voting nodes respond.
     #[command(after_help = "Examples:
   stegcluster members remove n2")]
     Remove {

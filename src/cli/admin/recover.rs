@@ -27,30 +27,39 @@ use crate::output::{self, term};
 use crate::process;
 use crate::serve;
 
-/// Make a new cluster from one node, if the quorum is lost
+/// Make a new cluster from one node, if most nodes are lost
 ///
-/// Use this only if more than half of the voters are lost, including their disks. If nodes are
-/// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
-/// command only prints its plan. With it, the command backs up the data directory, then makes the
-/// node the only member of a new cluster, with all its log entries. Records stored only on the lost
-/// nodes are gone. The other nodes can then rejoin, after `stegcluster start-over`. Never start
-/// them with their old data, which belongs to the old cluster.
+/// A cluster can store records only with a quorum: more than half of its voting nodes. Use this
+/// command only if more than half of the voting nodes are lost for ever, including their disks. If
+/// they are only stopped, start them instead.
+///
+/// Stop the surviving node before you run this command. Without --majority-is-lost, the command
+/// only prints its plan. With that flag, it backs up the data directory, and then makes the node
+/// the only member of a new cluster. The node keeps everything that it has stored. Records stored
+/// only on the lost nodes are gone. The other nodes can then rejoin, after
+/// `stegcluster start-over`. Never start them with their old data, which belongs to the old
+/// cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --dry-run
   stegcluster recover --majority-is-lost
   stegcluster recover --data-dir data/n1 --accept-corruption")]
 pub struct RecoverArgs {
-    /// The surviving node's data directory; if several survive, choose the one with the newest log
-    /// [default: the one that `serve` uses without flags]
+    /// The surviving node's data directory [default: the one that `serve` uses without flags]
+    ///
+    /// If several nodes survive, run `recover --dry-run` on each. It shows the last entry of the
+    /// node's Raft log. Choose the node with the highest term, and among those the highest entry
+    /// number.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Recover now. This confirms that the majority will never come back
     #[arg(long)]
     majority_is_lost: bool,
-    /// Make a single-node cluster from a node whose last writes are lost. Acknowledged records may
-    /// be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start
-    /// the node instead, and it repairs its data from them
+    /// Make a single-node cluster from a node that has lost its last writes
+    ///
+    /// Use this only if `serve` reports that the last writes are lost. Records that clients were
+    /// told are stored may be lost too. For any other damage, restore a backup. If the other nodes
+    /// have a quorum, just start the node instead, and it repairs its data from them.
     #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
     /// Only print the plan; exits with 0 if recovery is possible

@@ -18,14 +18,18 @@ use crate::files::EscapedPath as _;
 use crate::{exit, serve};
 use crate::{output, process};
 
-/// Set a node's data aside, to begin or join another cluster
+/// Move a node's data away, to begin or join another cluster
 ///
-/// Stop your nodes first. This command renames their data directories, and deletes nothing. The
-/// machine also forgets their cluster. A new ledger cannot trace the old copies. The old cluster
-/// keeps the node as a member, until you run `members remove` there.
+/// Stop your nodes first. This command renames their data directories, and deletes no data.
+/// Commands on this machine then no longer look for the old cluster. The old cluster keeps the node
+/// as a member, until you run `members remove` there.
 ///
-/// If there is nothing to set aside, the command fails. For the package's node, it prints the
-/// commands that you need.
+/// The old data contains the ledger, which records who got each marked copy. A new cluster cannot
+/// trace the images that you marked before, so keep the renamed directories as long as you may need
+/// to trace those images.
+///
+/// If there is no data to move, the command fails. If the node was installed from the package and
+/// runs as a system service, the command prints the steps that you need instead.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over

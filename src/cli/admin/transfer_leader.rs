@@ -25,7 +25,7 @@ use crate::output;
 pub struct TransferLeaderArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// The new leader [default: the node with the newest log]
+    /// The new leader [default: the node that is most up to date]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeName>,
     /// Print JSON instead of text

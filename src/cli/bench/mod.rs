@@ -45,18 +45,24 @@ const TEST_DATA: &str = "Test data options";
 ///
 /// The default is a closed loop: each client waits for a response before it sends the next request,
 /// and latency is measured from the send time. --rate selects an open loop: requests are scheduled
-/// at a fixed rate, and latency is measured from the scheduled time, which avoids coordinated
-/// omission.
+/// at a fixed rate, and latency is measured from the scheduled time. So if the cluster stalls, the
+/// delay counts for every request that had to wait. A closed loop sends fewer requests then, and
+/// hides most of that delay ("coordinated omission").
 ///
-/// Each request goes to the responding node with the fewest outstanding ones, so a fast node gets
-/// more. A failed request is retried on another node with the same id, and its latency includes all
-/// attempts. Ctrl-C stops the run and prints a partial report.
+/// Each request goes to the responding node that has the fewest unfinished requests, so a fast node
+/// gets more. If a request fails, it is sent to another node with the same request id. Its latency
+/// includes all attempts. Ctrl-C stops the run and prints a partial report.
 ///
-/// The cover, the secret file and the passphrase are test data: every member gets them, so use
-/// nothing private. If the nodes use --tokens, this command needs TLS or --servers.
+/// Every member receives the files that you give with --cover, --secret and --passphrase-file, so
+/// use nothing private. If the nodes were started with `serve --tokens`, this command needs HTTPS
+/// or --servers.
 ///
-/// All records are test records: they stay out of listings and backups, and are deleted afterwards.
-/// A node in solo mode embeds without a record, which counts as a success. A commit needs a quorum.
+/// In this test, each embed is done by a node, which also stores a record of it. These test records
+/// stay out of listings and backups, and are deleted afterwards.
+///
+/// To store a record, a node needs a quorum: more than half of the voting nodes. After some time
+/// without a quorum, a node enters solo mode. It then embeds without a record, which counts as a
+/// success, but requests of --mode commit fail.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --clients 20 --reqs 200
@@ -84,17 +90,19 @@ pub struct BenchArgs {
     /// Duration of the run, such as 30s or 5m
     #[arg(long, value_name = "TIME", value_parser = duration::parse_nonzero)]
     duration: Option<Duration>,
-    /// Request type: embed, extract, roundtrip or commit
+    /// Request type: embed, extract, roundtrip (embed, then extract) or commit (only store a
+    /// record, without an image)
     #[arg(long, value_name = "MODE", default_value_t = LoadMode::Embed)]
     #[arg(help_heading = LOAD, hide_short_help = true)]
     mode: LoadMode,
     /// Do not retry; count every rejection or timeout as a failure
     #[arg(long, help_heading = LOAD, hide_short_help = true)]
     no_retry: bool,
-    /// Cover image. Every member gets these test data [default: the node's default cover]
+    /// Cover image, in which the test file is hidden. Every member receives it [default: the node's
+    /// default cover]
     #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
     cover: Option<PathBuf>,
-    /// File to embed. Every member gets these test data [default: random bytes]
+    /// File to embed. Every member receives it [default: random bytes]
     #[arg(long, value_name = "FILE", conflicts_with = "secret_bytes")]
     #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     secret: Option<PathBuf>,

@@ -42,12 +42,15 @@ const LOCAL_NODES: &str = "Local node options";
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Nodes that you trust, separated by commas
+    /// Trusted nodes to connect to, separated by commas
     ///
-    /// Each is HOST, HOST:PORT, a URL, or an entry of `serve --peers`.
-    /// The other members are discovered [default: the nodes in --config, else in
-    /// STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on
-    /// this host]
+    /// Each is HOST, HOST:PORT, a URL, or an entry of `serve --peers`. One node is enough: the
+    /// command asks it for the other members. Name only nodes that you trust, because the command
+    /// may send them your files, passphrases and token.
+    ///
+    /// Without this flag, the command uses the first of these that exists: the nodes in --config,
+    /// in STEGCLUSTER_SERVERS, in the file that STEGCLUSTER_CONFIG names, or in
+    /// /etc/stegcluster/cluster.yaml. Otherwise it uses the node on this machine.
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
     servers: Option<Servers>,
     /// A cluster.yaml, which lists the nodes and may name their CA
@@ -60,13 +63,15 @@ pub struct ServersArgs {
 /// The token to send, and the CA to trust.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct AuthArgs {
-    /// Send the token on the first line of this file, if the nodes run with --tokens [default: the
-    /// file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]
+    /// A file whose first line is your token, and nothing else. You need it if the nodes were
+    /// started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token
+    /// in STEGCLUSTER_TOKEN]
     #[arg(long, value_name = "FILE", value_parser = read_token)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     token_file: Option<Token>,
-    /// The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default
-    /// scheme [default: what the config file or the node on this host has]
+    /// For nodes with HTTPS: the certificate of the CA (certificate authority), or their
+    /// self-signed certificate. Addresses without a scheme then use https:// [default: the
+    /// certificate that the config file names, or that the node on this machine uses]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
     #[arg(help_heading = CONNECTION, hide_short_help = true)]
     ca: Option<PathBuf>,

@@ -12,7 +12,7 @@ use crate::exit;
 use crate::files::{EscapedPath as _, read_image};
 use crate::output;
 
-/// Show how much a cover image can hide
+/// Show how many bytes you can hide in an image
 ///
 /// A file of the size that is shown fits with or without a passphrase. Needs no server, and records
 /// nothing.
@@ -26,8 +26,8 @@ pub struct CapacityArgs {
     /// Cover images, or `-` for standard input [default: the default cover]
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
-    /// With --json, give the capacity for a file that is encrypted with a passphrase. The text always
-    /// does that
+    /// With --json, give the capacity for a file that is encrypted with a passphrase. Without
+    /// --json, the output always assumes a passphrase
     #[arg(long)]
     encrypted: bool,
     /// Also test how much the cover holds with `embed --robust`; takes about a second

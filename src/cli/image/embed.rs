@@ -31,6 +31,9 @@ const GET_READER: &str =
 
 /// Hide a file in a cover image (steganography)
 ///
+/// The file that you hide is called the secret, and the image that hides it is the cover. The
+/// result is the stego image, which looks like the cover.
+///
 /// Needs no server, and records nothing. To hide several files, pack them into one archive first.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -54,26 +57,40 @@ pub struct EmbedArgs {
     /// Cover image [default: a built-in photo, which is public]
     #[arg(long, value_name = "FILE")]
     cover: Option<PathBuf>,
-    /// Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or
-    /// HEIC) [default: from the extension of --out]
+    /// Output format: png, jpeg or auto [default: from the extension of --out]
+    ///
+    /// auto follows the extension of --out. If there is none, it normally chooses jpeg for a lossy
+    /// cover without transparency, such as a JPEG or HEIC photo, and png for other covers.
     #[arg(long, value_name = "FORMAT")]
     format: Option<OutputFormat>,
-    /// Steganography method: lsb (sequential low bits; fastest), adaptive
-    /// (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
-    /// [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]
+    /// Steganography method: lsb, adaptive or jpeg [default: jpeg for JPEG output; otherwise
+    /// adaptive with a passphrase, lsb without]
+    ///
+    /// lsb changes the lowest bits of one pixel after another. It is the fastest, and the easiest
+    /// to detect. adaptive prefers regions with much detail, where changes are harder to detect.
+    /// jpeg does the same in the DCT coefficients, the numbers that a JPEG file stores instead of
+    /// pixels.
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
-    /// Payload bits per sample, 1 to 4; only lsb supports more than 1
+    /// Hidden bits per sample (one colour value of a pixel), 1 to 4. More bits hold more, but are
+    /// easier to detect. Only lsb supports more than 1
     #[arg(long, value_name = "N", hide_short_help = true)]
     bits: Option<u8>,
-    /// Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not
-    /// cropping. Needs a strong passphrase, gives a JPEG, and is detectable
+    /// Hide up to 4 KiB so that it survives being sent as a photo in a messenger
+    ///
+    /// The secret survives scaling and recompression, but not cropping. The result is a JPEG. An
+    /// analysis can detect that the image hides something, but cannot read it without the
+    /// passphrase. The passphrase must be hard to guess: use -p, and press Enter to get a random
+    /// one.
     #[arg(long, conflicts_with_all = ["method", "bits"])]
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
-    /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
+    /// The cover's metadata to keep: all, no-location or none [default: from JPEG to JPEG, all
+    /// (no-location with --robust); otherwise none]
+    ///
+    /// If the cover and the result are both JPEGs, the default is `all`, so that the file looks
+    /// untouched. This also keeps the GPS position.
     ///
     /// no-location writes a new header with only the creator, copyright, credit, title, caption,
     /// keywords and date.

@@ -22,9 +22,11 @@ use crate::{output, process};
 /// Needs no server, and records nothing.
 ///
 /// The file is written to the current directory, under its original name. Existing files are not
-/// overwritten. An archive is not unpacked. If an image has no unencrypted
-/// file, the command asks for a passphrase on the terminal. Once it has a passphrase, it rejects
-/// images without one.
+/// overwritten. An archive is not unpacked.
+///
+/// The command first looks for a file that is not encrypted. If it finds none, it asks for a
+/// passphrase on the terminal. Once you have given a passphrase, the command extracts only
+/// encrypted files, and rejects images that were made without a passphrase.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster extract holiday.png

@@ -30,8 +30,8 @@ pub struct PassphraseArgs {
     /// Ask for the passphrase on the terminal
     #[arg(long, short, conflicts_with = "passphrase_file")]
     passphrase: bool,
-    /// Read the passphrase from this file, or `-` for standard input. The whole file counts, so it
-    /// may be a key with several lines
+    /// Read the passphrase from this file, or `-` for standard input. The whole file is the
+    /// passphrase, even if it has several lines. A newline at the end of a text is ignored
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: Option<PathBuf>,
 }

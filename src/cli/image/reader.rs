@@ -9,11 +9,14 @@ use crate::exit;
 use crate::output;
 use crate::output::destination::Destination;
 
-/// Write the web page with which a receiver extracts a file
+/// Write a web page that extracts hidden files in a browser
 ///
-/// The page is one file. It works in a browser without a network, and sends nothing. Send it to the
-/// receiver, or put it on any web server. An iPhone needs a link, because it runs no scripts in a
-/// file.
+/// With this page, somebody who gets an image from `embed` can extract the hidden file without
+/// installing stegcluster. The page is one HTML file. It works without a network, and sends
+/// nothing. Send it along with the image, or put it on any web server.
+///
+/// An iPhone does not run the scripts of a saved HTML file. For an iPhone, put the page on a web
+/// server, and send the link.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster reader

@@ -16,12 +16,14 @@ use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///
-/// This cannot be undone. Titles that contain the name are erased too. The records stay, and the
-/// hash chain still verifies. Exits 0 only after every member has confirmed that its files no
-/// longer have the name. Earlier backups keep it. Run this on the host of a member.
+/// This cannot be undone. Titles that contain the name are erased too. The records stay, without
+/// the name: `trace` still recognises the copies, and says that they were made for an erased
+/// recipient. The command exits with 0 only after every member has confirmed that its files no
+/// longer have the name. Earlier backups keep the name. Run this on the host of a member.
 ///
-/// It also drops the paths with that name from your list of originals, which `mark` keeps on this
-/// machine, and those images from the cache of `trace`. The lists of other senders remain.
+/// On this machine, `mark` keeps a list of the paths of your originals, and `trace` keeps a cache
+/// for them. The command removes each path that contains the name from that list and that cache. It
+/// does not delete the images. If other people have marked images, their lists are not changed.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster records list --for anna

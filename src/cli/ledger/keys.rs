@@ -37,15 +37,17 @@ enum KeysCommand {
     List {
         #[command(flatten)]
         common: CommonArgs,
-        /// Allow a stale read from the first node that responds, even without a quorum
+        /// Read from the first node that responds, even without a quorum. That node may lack the
+        /// newest changes
         #[arg(long)]
         stale: bool,
     },
     /// Retire the active key, and mark with a new one
     ///
-    /// Do this if somebody else may have a node's disk, but replace the cluster's secret and
-    /// all tokens first: see "Revoke a node" in SECURITY.md. Run this on the host of a member,
-    /// and make a backup afterwards.
+    /// Do this if a node's disk was lost or stolen. Replace the cluster's secret and all tokens
+    /// first, or the thief can fetch the new key too. The section "Revoke a node" of SECURITY.md,
+    /// in stegcluster's documentation, has the steps. Run this on the machine of a member, and make
+    /// a backup afterwards.
     #[command(after_help = "Examples:
   stegcluster keys rotate
   stegcluster keys rotate --json")]

@@ -25,7 +25,11 @@ use crate::exit;
 use crate::flags::servers::ServersArgs;
 use crate::{files, output};
 
-/// List or show the ledger's records, or erase a name
+/// List or show records, or erase a recipient's name
+///
+/// The ledger is the cluster's database. It has a record for each marked copy, and for each file
+/// that a node has embedded. To read it, a node needs a quorum: more than half of the voting nodes
+/// must run and reach each other. With --stale, you can read it without a quorum.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -64,7 +68,8 @@ enum RecordsCommand {
         /// The record's id, or its last 12 characters, as the dashboard shows them
         #[arg(value_name = "ID", value_parser = |text: &str| text.trim_start_matches('…').parse::<RecordId>())]
         id: RecordId,
-        /// Allow a stale read from the first node that responds, even without a quorum
+        /// Read from the first node that responds, even without a quorum. That node may lack the
+        /// newest changes
         #[arg(long)]
         stale: bool,
         /// Print a line of JSON instead of text
@@ -80,8 +85,8 @@ struct ScanArgs {
     /// Only the copies for this recipient. Give the whole name; case is ignored
     #[arg(long = "for", value_name = "NAME")]
     recipient: Option<Recipient>,
-    /// Only the records of this file: an original, even with new keywords or a rating, or an
-    /// unchanged copy
+    /// Only the records of this file: an unchanged copy, or an original. The original's metadata,
+    /// such as keywords, may have changed
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
     /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a
@@ -91,7 +96,8 @@ struct ScanArgs {
     /// Continue a listing after the record with this id
     #[arg(long, value_name = "ID")]
     after: Option<RecordId>,
-    /// Allow a stale read from the first node that responds, even without a quorum
+    /// Read from the first node that responds, even without a quorum. That node may lack the newest
+    /// changes
     #[arg(long)]
     stale: bool,
 }

@@ -19,16 +19,24 @@ use crate::{output, process};
 
 /// Run a node
 ///
-/// Without flags, this starts the member that the data directory has, at any address. It never
-/// begins a ledger: --init begins one on a single node, and --local 3 runs a trial on this machine.
+/// The first time, run `serve --init`. It starts a single node with a new, empty ledger: the
+/// database that records who got each marked copy. To try a cluster of three nodes on this machine,
+/// run `serve --local 3`.
+///
+/// Without flags, this restarts the node that ran here before, even if the machine has a new
+/// address. It never creates a new ledger.
 ///
 /// For several machines, give every node the same --peers or --config; they form a cluster once all
-/// of them are up. Among strangers, start the first with --init --listen 0.0.0.0 instead, and
-/// `stegcluster members invite` prints a line for each other one. Later, plain `serve` starts each
-/// of them.
+/// of them are up. While the cluster forms, the nodes trust whoever responds at the listed
+/// addresses. So if you do not trust everybody on the network, use invitations instead: start the
+/// first node with --init --listen 0.0.0.0, and run `stegcluster members invite` there. It prints
+/// the command to run on each of the other machines. In both cases, `serve` without flags restarts
+/// a node later.
 ///
-/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it
-/// embeds and extracts, but makes no records.
+/// To store records, a node needs a quorum: more than half of the voting nodes must run and reach
+/// each other. After 5 seconds without a quorum (see --solo-after), the node enters solo mode,
+/// until the quorum returns. In solo mode, it still embeds and extracts, but stores no new records
+/// and marks no copies.
 #[derive(Debug, Args)]
 #[command(args = settings::flags(), next_display_order = settings::all().count())]
 #[command(after_help = "Examples:
@@ -44,7 +52,8 @@ pub struct ServeArgs {
     /// Run a cluster of N nodes on this machine
     ///
     /// They are supervised, and run until Ctrl-C. Their data is deleted afterwards, unless
-    /// --data-dir is given. Only flags configure them, and no environment variable.
+    /// --data-dir is given. They take their settings only from flags, and ignore environment
+    /// variables.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     #[arg(conflicts_with_all = [
         "id", "nodes", "listen", "raft_listen", "init", "join", "invitation", "config", "tokens",
@@ -54,7 +63,8 @@ pub struct ServeArgs {
     /// A cluster.yaml with any settings
     ///
     /// The default is the file in STEGCLUSTER_CONFIG. Flags override environment variables, which
-    /// override the file. A dot in a key separates the levels of the file.
+    /// override the file. A key with a dot is nested in the file: write log.format as `format:`
+    /// below `log:`.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Set any key of cluster.yaml

@@ -23,17 +23,22 @@ const WIDTH: usize = 80;
 
 /// Show the leader, each node's state, and what is wrong
 ///
-/// Discovers the members and queries each, waiting at most --timeout. A node's row is
-/// self-reported if the node responds. If something is wrong, the sentences below the table name
-/// the most important cause, and what helps. --json has all warnings and measurements.
+/// This command finds the members, and asks each for its state, waiting at most the time in
+/// --timeout. If a node responds, its row shows what it says about itself. If something is wrong,
+/// the sentences below the table name the most important cause, and what helps. --json has all
+/// warnings and measurements.
+///
+/// The cluster can store new records only while it has a quorum: more than half of the voting nodes
+/// must run and reach each other.
 ///
 /// A node is DOWN if its machine refuses connections, and BLOCKED if it runs, but no other node
-/// reaches its Raft port. It is FROZEN if it accepts connections and does not respond, and FOREIGN
-/// if something else responds at its address. If nothing comes back, it is SILENT, and may or may
-/// not run.
+/// reaches its Raft port, on which the nodes talk to each other. It is FROZEN if it accepts
+/// connections and does not respond, and FOREIGN if something else responds at its address. If
+/// nothing comes back, it is SILENT, and may or may not run.
 ///
-/// While the node on this host is down, this asks the addresses that the node remembers. Without
-/// TLS it cannot verify them, and says so.
+/// If the node on this machine is down, the command tries the addresses of the other members, which
+/// that node has saved. Without HTTPS, it cannot verify that those members are the ones who
+/// respond, and it says so.
 ///
 /// To check only the node on this host, as a container does, use `stegcluster healthcheck`.
 #[derive(Debug, clap::Args)]

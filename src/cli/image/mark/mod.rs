@@ -49,26 +49,34 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 
 /// Watermark a copy of an image for each recipient
 ///
-/// Each copy gets an invisible watermark, and a ledger record that names the recipient. If a copy
-/// leaks, `stegcluster trace` finds the record, even after scaling, cropping or a screenshot.
-/// Without a quorum, no copy is made. Keep the images where they are: this machine remembers their
-/// paths, and `trace` uses them.
+/// Each copy gets an invisible watermark, and a record in the ledger, the cluster's database of who
+/// got which copy. If a copy leaks, `stegcluster trace` finds the record, even after scaling,
+/// cropping or a screenshot. To store the record, the cluster needs a quorum: more than half of its
+/// voting nodes must run and reach each other. Without a quorum, no copy is made. Keep the images
+/// where they are: this machine remembers their paths, and `trace` uses them.
 ///
-/// A copy of one image is named like photo.press.jpg. With several images, each recipient gets a
-/// directory, in which the copies keep their names; only a single --for without --out puts them
-/// beside the images. With directories or --for-file, manifest.csv lists recipient, address, file
-/// and record. Repeating a command makes only the missing copies. If two copies would get the same
-/// path, none is made.
+/// If you mark one image, its copies are named like photo.press.jpg. If you mark several images,
+/// each recipient gets a directory, in which the copies have the names of the originals. There is
+/// one exception: with a single --for and no --out, the copies are saved beside the images, and are
+/// named like photo.press.jpg.
 ///
-/// Several images are shared among the nodes that you name in --servers, that you run on this host,
-/// or that use TLS. A node on another machine needs a token.
+/// If `mark` makes directories for the recipients, or if you use --for-file, it also writes
+/// manifest.csv. That file lists each copy with its recipient, email address and record. Repeating
+/// a command makes only the missing copies. If two copies would get the same path, none is made.
 ///
-/// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
-/// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
+/// If you mark several images, the nodes divide the work. Your images are sent only to nodes that
+/// you have named, as with --servers, that you run on this machine, or that use HTTPS. To use a
+/// node on another machine, you normally need a token (--token-file).
 ///
-/// Copies keep the colour profile, the credit, the caption, the keywords, the date, and the terms
-/// under which you send them, such as a licence or an embargo. They lose unmarked previews, the GPS
-/// position and camera settings. A RAW file is skipped if its JPEG is among the images.
+/// `mark` tests whether it can read each watermark: in the copy as an image viewer displays it,
+/// after a simulated upload, and after a change of brightness. If the watermark is weak, the copy
+/// can still be traced, and a warning says how to improve it. If the watermark is unreadable, no
+/// copy is made.
+///
+/// By default, copies keep this metadata of the image: the colour profile, the author's credit, the
+/// caption, the keywords, the date, and any terms of use, such as a licence or an earliest date of
+/// publication. They lose the GPS position, the camera settings, and embedded preview images, which
+/// would have no watermark. A RAW file is skipped if its JPEG is among the images.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal

@@ -34,13 +34,16 @@ use crate::output::destination::Destination;
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///
-/// Locates marked images in the file, and scores all their copies. Names every recipient whose
-/// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.
+/// `trace` looks for your marked images in the file, which may be a screenshot that shows several.
+/// It compares the watermark with each copy in the ledger, the cluster's database of who got which
+/// copy. If it can prove which copy the image comes from, it names the recipient. This does not
+/// prove who leaked it. Weaker evidence is labelled as a "lead": a hint, which is not proof.
 ///
-/// With the original, it traces much smaller, photographed or attacked leaks. It searches all
-/// originals that `stegcluster mark` has marked on this machine, and sends the likely ones to your
-/// own node. For an image that was marked in the dashboard, or for another node, pass --original.
-/// The first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a search.
+/// Your unmarked original helps to trace leaks that are small, photographed from a screen, or
+/// heavily edited. `trace` searches the originals that `stegcluster mark` has marked on this
+/// machine, and sends the likely ones to your own node, the node on this machine. Pass --original
+/// if you marked the image in the dashboard, or if you trace with a node on another machine. The
+/// first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a search.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -57,18 +60,20 @@ pub struct TraceArgs {
     /// Images or directories, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The file that was marked, even with new keywords, or a directory of such files; may be
-    /// repeated
+    /// Your unmarked original, or a directory of originals; may be repeated
     ///
-    /// Up to three files are all searched. A directory, or more files, are first ranked on this
-    /// machine, and only the likely ones are sent to a node [default: the files that you have
-    /// marked on this machine]
+    /// The pixels must be unchanged, but metadata such as keywords may differ. If you give up to
+    /// three files, all of them are sent to a node. If you give more, or a directory, this machine
+    /// first compares them with the leak, and sends only the likely ones [default: the files that
+    /// you have marked on this machine]
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
     /// Use no original, not even one that you have marked on this machine
     ///
-    /// This is much faster if you look at many foreign images. But it misses weak leaks, and it
-    /// skips the check for forgeries. Trace again without this flag before you accuse anybody.
+    /// This is much faster if you check many images, and most of them are not yours. But it misses
+    /// leaks that are small or heavily edited. It also skips the check for forgeries, which are
+    /// images that somebody made to blame a recipient. Trace again without this flag before you
+    /// accuse anybody.
     #[arg(long, conflicts_with = "originals")]
     blind: bool,
     /// Also search subdirectories, for images and for originals
@@ -83,7 +88,8 @@ pub struct TraceArgs {
     /// Overwrite an existing report
     #[arg(long, short, requires = "report")]
     force: bool,
-    /// Allow a stale read from the first node that responds, even without a quorum
+    /// Read from the first node that responds, even without a quorum. That node may lack the newest
+    /// changes
     #[arg(long)]
     stale: bool,
     /// Print a line of JSON for each image

@@ -26,16 +26,24 @@ use crate::output::destination::Destination;
 
 /// Back up the ledger and the watermark keys to a file
 ///
-/// The cluster stays online. Exit code 0 means that the file and the cluster's secret restore all
-/// keys, and all records that the reachable nodes had acknowledged. If something is missing, the
-/// exit code is 1, and the rest is saved as FILE.incomplete. Run this on the host of a member, or
-/// with an admin token.
+/// The ledger is the cluster's database, with a record of who got each marked copy. The cluster
+/// stays online during the backup. Run this on the machine of a member, or with an admin token.
 ///
-/// A node whose files were deleted while it runs is backed up as with --stale. If the cluster's
-/// secret was in those files, the keys get a new one, which is saved beside FILE.
+/// The watermark keys in the backup are encrypted with the cluster's secret, so keep that secret
+/// too. It is the file cluster.secret in a node's data directory, unless you gave `serve` a
+/// --cluster-secret-file. The command also prints the backup's head, a hash of its content. Keep
+/// the head for `backup verify --head`.
 ///
-/// With `--out -`, the backup is written even if it is incomplete. If the keys then
-/// need a new secret, it is saved in the working directory.
+/// Exit code 0 means that the backup has all keys, and all records that the reachable nodes had
+/// confirmed as stored. If something is missing, the exit code is 1, and the rest is saved as
+/// FILE.incomplete.
+///
+/// If a node's files were deleted while it runs, you can still back it up: the command saves that
+/// node's own ledger, as --stale does. If the cluster's secret was among the deleted files, the
+/// command encrypts the keys with a new secret, and saves that secret beside FILE.
+///
+/// With `--out -`, only the exit code and the messages show that a backup is incomplete. A new
+/// secret, if one is needed, is saved in the working directory.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup create --out ledger.jsonl
@@ -49,7 +57,8 @@ pub struct CreateArgs {
     /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Save the ledger of the first node that responds, even without a quorum
+    /// Save the ledger of the first node that responds, even without a quorum. That node may lack
+    /// the newest records
     #[arg(long)]
     stale: bool,
     /// Print JSON instead of text

@@ -22,9 +22,12 @@ use crate::{interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
 ///
-/// The whole file is verified first. Records keep their order, so an empty cluster gets the
-/// backup's head. Existing copies keep their recipients, unless the backup records their erasure.
-/// It is safe to rerun the command after an interruption. Run this on the host of a member.
+/// The whole file is verified first. The command then adds the keys and records that the cluster
+/// lacks, in their original order. So an empty cluster ends up with the same records as the backup.
+///
+/// Records that the cluster already has stay as they are, with one exception: if the backup says
+/// that a recipient's name was erased, the cluster erases it too. It is safe to rerun the command
+/// after an interruption. Run this on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl
@@ -37,13 +40,17 @@ pub struct RestoreArgs {
     /// The file that `backup create` wrote; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The secret that the backup was made with (a cluster.secret, or the file that `serve` was
-    /// given). Needed to decrypt the watermark keys, unless this cluster has the same secret, or
-    /// `backup create` saved it beside the file
+    /// The secret of the cluster that made the backup, which decrypts the watermark keys
+    ///
+    /// Give that cluster's cluster.secret, or the file that it had as
+    /// `serve --cluster-secret-file`. You do not need this flag if this cluster has the same
+    /// secret, or if `backup create` saved the secret beside the backup.
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Restore the rest even if the secret or a key is lost, or if two records claim one copy. The
-    /// exit code is still 1
+    /// Restore as much as possible, even if the secret or a key is lost
+    ///
+    /// This also continues if two records in the backup describe the same marked copy; only the
+    /// first is restored. The exit code is still 1.
     #[arg(long)]
     partial: bool,
     /// Print JSON instead of text

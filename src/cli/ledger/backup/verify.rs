@@ -21,8 +21,10 @@ use crate::{files, output};
 
 /// Verify that a backup is unchanged and can be restored
 ///
-/// Works without a server. A forger can recompute all hashes in the file, so also use --head for
-/// the records and --cluster-secret-file for the keys. For images, use `stegcluster trace`.
+/// Works without a server. Without flags, this finds accidental damage. But somebody who changes
+/// the file on purpose can recompute all hashes in it. To detect that, give the head that
+/// `backup create` printed with --head, and the cluster's secret with --cluster-secret-file. To
+/// check an image, use `stegcluster trace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl
@@ -32,8 +34,10 @@ pub struct VerifyArgs {
     /// Backup files, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also check that the file includes this head. The head from `backup create` covers records
-    /// and keys, a `ledger_head` from `status --json` only records
+    /// Also check the backup against this head, a hash that you saved earlier
+    ///
+    /// The head that `backup create` prints checks the records and the keys. The `ledger_head` from
+    /// `status --json` checks only the records that existed at that time.
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys

@@ -208,7 +208,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
-      await textIs(page, "#capacity-text", /No size is safe: this cover is public/);
+      await textIs(page, "#capacity-text", /No size is safe from detection: this cover is public/);
       await page.setInputFiles("#embed-cover input", jpeg);
       await textIs(page, "#capacity-text", /hard to detect/);
       await page.click("#embed-form button[type=submit]");
@@ -564,7 +564,7 @@ describe("three nodes", () => {
     await withPage(cluster.url(follower), {}, async (page) => {
       await healthyLeader(page);
       await cluster.kill(leader);
-      await textIs(page, "#banner", new RegExp(`^(?!${leader})n\\d leads\\. ${leader} is down\\. The next loss costs the quorum\\.$`));
+      await textIs(page, "#banner", new RegExp(`^(?!${leader})n\\d leads\\. ${leader} is down\\. If one more node fails, the cluster cannot store new records\\.$`));
       await page.click("#replay-next");
       await textIs(page, "#replay-sentence", new RegExp(leader));
       assert.ok(await page.isHidden(`.ring-node[data-node=${leader}] .faults`), "a node that is down has no menu");
@@ -623,7 +623,7 @@ describe("three nodes", () => {
       await textIs(page, "#token-why", /did not accept the token/);
       await page.fill("#token-input", await cluster.adminToken("n1"));
       await page.keyboard.press("Enter");
-      await textIs(page, "#banner", /^n[23] leads\. n1 is isolated\. The next loss/);
+      await textIs(page, "#banner", /^n[23] leads\. n1 is isolated\. If one more node fails/);
       // The isolated n1 still forwards commands.
       await press(page, "Isolate n2", UNTIL_RESTORED);
       await textIs(page, "#banner", /^No quorum\. n1 and n2 are isolated\..* Writes fail/);
@@ -996,7 +996,7 @@ test("the six exercises of the lesson keep their promises", async (context) => {
       await press(page, `Isolate ${node}`, UNTIL_RESTORED);
       await textIs(page, `#nodes [data-node=${node}]`, /isolated/);
     }
-    await textIs(page, "#banner", new RegExp(`^No quorum\\..*${leader} still has the role of leader, but cannot commit\\. Writes fail`));
+    await textIs(page, "#banner", new RegExp(`^No quorum\\..*${leader} still has the role of leader, but cannot store records\\. Writes fail`));
     await write(leader, "unknown.*no_quorum");
     await assertAccessible(page, "a write without a quorum");
     await show(page, "records");
@@ -1059,7 +1059,7 @@ test("in solo mode no node is shown as the leader of the cluster, and the page l
       await textIs(page, `#nodes [data-node=${node}]`, /isolated/);
     }
     await page.getByRole("button", { name: `Write to ${leader}` }).click();
-    await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, and cannot commit\./);
+    await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, and cannot store records\./);
     assert.equal(await page.locator("#nodes .pill.leader, .ring-node.leader").count(), 0);
     await page.getByRole("button", { name: `Restore ${followers[0]}` }).click();
     await textIs(page, "#writes li", /unknown.*A later read/);
@@ -1071,7 +1071,7 @@ test("a node in solo mode embeds and extracts without records, and does not mark
   context.after(() => cluster.stop());
   await until("n1 to be in solo mode", async () => (await cluster.status("n1")).nodes.some((node) => node.mode === "solo"));
   await withPage(cluster.url("n1"), {}, async (page) => {
-    await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. n1 is in solo mode, and cannot commit\. Embed and Extract work, but make no records\.$/);
+    await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. n1 is in solo mode, and cannot store records\. Embed and Extract work, but make no records\.$/);
     await textIs(page, "#nodes [data-node=n1]", /Leader, solohealthy/);
     assert.equal(await page.locator(".faults:visible").count(), 1, "a node that never started has no menu");
     assert.ok(await fitsWindow(page));
@@ -1079,7 +1079,7 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
     await page.setInputFiles("#embed-cover input", png);
     await page.click("#embed-form button[type=submit]");
-    await textIs(page, "#embed-outcome dl", /^Recordnone, because the node has no quorumCreated byn1/);
+    await textIs(page, "#embed-outcome dl", /^Recordnone, because the node reaches too few other nodesCreated byn1/);
     await textIs(page, "#embed-outcome", /made no record of this embed/);
     const image = await download(page, "#embed-download");
 
@@ -1319,7 +1319,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-image input", fakeImage("a.jpg"));
       await page.fill("#mark-names", "anna\nbob\ncarl\ndora");
       await mark(page, /^Marked 2 of 4 copies\. Stopped with 2 left/);
-      await textIs(page, "#mark-outcome [role=alert]", /no space for more copies.*a part of the list/);
+      await textIs(page, "#mark-outcome [role=alert]", /no space for more copies.*fewer recipients at a time/);
       await page.fill("#mark-names", "carl\ndora");
       await mark(page, /^Marked 2 of 2 copies/);
     });
@@ -1423,7 +1423,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
       await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
-      await textIs(page, ".traced .message", /forged, the chance for <b>bob is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced .message", /evidence for <b>bob partly relies.*forged, the chance of a coincidence is less than 1 in 10,000\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
@@ -1470,7 +1470,7 @@ describe("batches and formats", () => {
       const [first, second, third] = await page.locator(".traced").allInnerTexts();
       assert.match(first, /This is the copy for\s+anna\s+Chance of a coincidence/);
       assert.doesNotMatch(first, /proof|fingerprint/);
-      assert.match(second, /no recipient was found.*add the original, or crop/s);
+      assert.match(second, /no recipient’s watermark could be read.*add the original, or crop/s);
       assert.doesNotMatch(second, /bob/);
       assert.match(third, /A lead, not proof.*Unconfirmed: the copy for carl/s);
     });

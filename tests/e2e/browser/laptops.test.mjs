@@ -70,7 +70,7 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
     await page.waitForSelector("#shown-difference");
 
     stegcluster("kill-leader");
-    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. The next loss costs the quorum\.Continue on n2Continue on n3The connection to another machine is not encrypted\./);
+    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. If one more node fails, the cluster cannot store new records\.Continue on n2Continue on n3The connection to another machine is not encrypted\./);
     assert.equal((await page.innerText("body")).match(/does not respond/g).length, 1);
     assert.ok(await page.isDisabled("#embed-form button[type=submit]"));
     await assertAccessible(page, "a page whose node is gone");

@@ -80,8 +80,8 @@ function capacityOfCover() {
 
 /** Returns a sentence on how much is hard to detect. */
 function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
-  if (invisible_bytes !== undefined) return `More than ${bytes(invisible_bytes)} may be visible. Any size is detectable, and cropping destroys it.`;
-  if (no_safe_size) return `No size is safe: ${no_safe_size}.`;
+  if (invisible_bytes !== undefined) return `Above ${bytes(invisible_bytes)}, the changes may be visible. An analysis can detect a secret of any size, and cropping destroys the secret.`;
+  if (no_safe_size) return `No size is safe from detection: ${no_safe_size}.`;
   if (!safe_bytes) return "";
   return `Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
 }
@@ -91,17 +91,17 @@ function describeCapacity(capacity) {
   const automatic = capacity.method === "adaptive" && !isEncrypted() ? "lsb" : capacity.method;
   const method = chosenMethod() || automatic;
   const robust = isRobust();
-  if (robust && !capacity.robust) return h("p", {}, `At most ${bytes(ROBUST_BYTES_MAX)} survive a messenger, and less in a small photo. Embed tests whether yours does.`);
+  if (robust && !capacity.robust) return h("p", {}, `At most ${bytes(ROBUST_BYTES_MAX)} survive a messenger, and less in a small photo. When you press Embed, the node tests whether your secret survives.`);
   const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === 1);
   if (!chosen) return note("warn", `The method ${method} cannot use this cover.`);
   const size = secretFile()?.size ?? 0;
   const holds = bytes(chosen.capacity_bytes);
   if (!size) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
-  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node uses more bits per sample, or a larger default cover.`);
+  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node will change each pixel more, or choose a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
   const fallsBack = !robust && method === "jpeg" && !chosenMethod() && !isEncrypted() && size <= asPng?.capacity_bytes;
-  if (fallsBack) return note("warn", `${bytes(size)} exceed the ${holds} of a JPEG, so the result will probably be a PNG.`);
+  if (fallsBack) return note("warn", `The secret has ${bytes(size)}, but as a JPEG this cover holds only ${holds}. So the result will probably be a PNG.`);
   return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
 }
 
@@ -178,7 +178,7 @@ const figure = (picture, caption) => h("figure", {}, h("div", { class: "frame" }
 function details({ record, request_id, node, robust, method, cover_info, secret_size_bytes, payload_size_bytes, sha256 }) {
   const bits = method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "";
   return facts([
-    ["Record", record ? code(request_id) : "none, because the node has no quorum"],
+    ["Record", record ? code(request_id) : "none, because the node reaches too few other nodes"],
     ["Created by", node],
     ["Method", robust ? "robust" : method + bits],
     ["Secret", robust ? bytes(secret_size_bytes) : `${bytes(secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],

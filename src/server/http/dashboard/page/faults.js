@@ -56,7 +56,7 @@ async function inject(action, node) {
   if (isWatched) options.push(["", "until it is restored"]);
   // An isolated leader accepts an entry only until it notices its isolation. A person cannot click that fast.
   const getsWrite = isWatched && state.leader.id === node;
-  const more = getsWrite ? " This page then sends it one write at once. Watch that entry in the log." : "";
+  const more = getsWrite ? " Immediately afterwards, this page sends it a temporary test record. Watch what happens to that entry in its log." : "";
   // The nodes of a temporary cluster are supervised.
   const hasChoice = action !== "crash" || !state.status.temporary;
   const chosen = await confirm({ title: `${name} ${node}?`, text: text(node) + more, action: `${name} ${node}`, options: hasChoice ? options : [] });

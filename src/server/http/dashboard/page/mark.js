@@ -20,7 +20,7 @@ import { bytes, number, plural, shortList } from "./format.js";
  * wait.
  */
 const STOP_GRACE_MS = 3000;
-const ADVICE = "Send each recipient only their own file. The ZIP with everything and the manifest name all recipients, so keep them to yourself.";
+const ADVICE = "Send each recipient only their own file. Do not send the ZIP with all copies, or the manifest (the list of who gets which copy): both show the names of all recipients.";
 
 const form = byId("mark-form");
 const outcome = new Outcome(byId("mark-outcome"), { form });
@@ -153,7 +153,7 @@ function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount)
 
 function skippedNote({ skipped }) {
   if (!skipped.length) return null;
-  return note("warn", h("strong", {}, `${shortList(skipped.map(pathOf))}: `), "Skipped, because it is a marked copy. To mark a copy again, choose that file itself.");
+  return note("warn", h("strong", {}, `${shortList(skipped.map(pathOf))}: `), "Skipped, because it is a marked copy. To mark a copy again, choose that file instead of its folder.");
 }
 
 /** Says which copies have got a number, because two images would have had the same path. */
@@ -182,7 +182,7 @@ function summary({ copies, total, failed }) {
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
     left && `Stopped with ${number(left)} left.`,
-    (failed || left) && copies.length && "Another press of Mark keeps the finished copies.",
+    (failed || left) && copies.length && "Press Mark again to make the missing copies. The finished copies are kept.",
   ];
   let tone = weak || warned || !total ? "warn" : "good";
   if (failed || left) tone = "bad";

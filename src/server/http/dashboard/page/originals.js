@@ -9,7 +9,7 @@ const ORIGINALS_MAX = 3;
 
 /** Why a file is not used as an original. */
 const SKIP_REASONS = {
-  unknown: "no copy was marked from exactly these pixels. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change",
+  unknown: "no copy was marked from exactly these pixels. If version 0.4.0 or older made the copy, the original’s metadata must be unchanged too",
   copy: "a marked copy is not an original",
   tooLarge: "too large to be sent together with the other files",
   unreadable: "changed, moved or deleted since it was chosen",

@@ -93,7 +93,7 @@ function table(records) {
 }
 
 function emptyText(total, cursors) {
-  if (!total) return "Each embed and each marked copy adds a record, if the cluster has a quorum.";
+  if (!total) return "Each embed and each marked copy adds a record, if more than half of the nodes (a quorum) reach each other.";
   if (cursors.length) return "Nothing after this.";
   return `Nothing in the ledger matches.${form.elements.image.files.length ? " For an edited copy, use Trace." : ""}`;
 }

@@ -83,10 +83,10 @@ function findings(response) {
  * Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that.
  */
 function overview(all, { ledger_empty }) {
-  if (ledger_empty) return { heading: "The ledger is empty", explanation: "Check that this is the right cluster and data directory, or restore a backup." };
+  if (ledger_empty) return { heading: "The ledger is empty", explanation: "This cluster has no record of any copy. Check that this is the right cluster and data directory, or restore a backup." };
   if (!all.length) {
-    const advice = shown.sent.length ? "Crop" : "Add the original, or crop";
-    return { heading: "Not found", explanation: `No marked image was found. ${advice} the leak to the image. Try the largest and least changed version that you can get.` };
+    const advice = shown.sent.length ? "If" : "Add your unmarked original. If";
+    return { heading: "Not found", explanation: `No marked image was found. ${advice} the leak shows more than your image, cut off the rest. Try the largest and least changed version that you can get. A recipient may still have leaked the image.` };
   }
   const traced = all.filter((finding) => namesIn(finding).length).length;
   if (!traced) return { heading: "Nobody is named", explanation: "" };
@@ -100,10 +100,10 @@ function result(response, notes) {
   const reporting = new Outcome(h("div"));
   const click = () => reporting.run("write the report", saveReport);
   const { file_record } = response;
-  const claim = file_record?.mark ? "Not proof: another record claims this exact file" : "This exact file";
+  const claim = file_record?.mark ? "Not proof: a record lists this exact file, but the watermark does not confirm it" : "This exact file";
   return [
     resultHead(heading, h("button", { type: "button", id: "trace-report", class: "primary", "data-needs": "own-node", click }, "Download the report")),
-    h("p", { class: "quiet" }, explanation + (shown.query.isStale ? " There is no quorum now, so the newest records may be missing." : "")),
+    h("p", { class: "quiet" }, explanation + (shown.query.isStale ? " Too few nodes reach each other now, so the newest records may be missing." : "")),
     reporting.element,
     h("div", { id: "trace-warnings" }, ...warningNotes(response.warnings), ...notes.map((text) => note("", text))),
     h("div", { id: "trace-images" }, ...all.map((finding) => card(finding, response))),
@@ -147,7 +147,7 @@ function verdictOn(finding) {
   if (records.length) return ["Created by this cluster, without a recipient"];
   const kind = Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
   if (kind) return [LEAD_VERDICTS[kind]];
-  return [images.length ? "A known image, but no recipient was found" : "Only similar to a known image"];
+  return [images.length ? "This is one of your images, but no recipient’s watermark could be read" : "Only similar to a known image"];
 }
 
 /**
@@ -176,12 +176,12 @@ function limits({ scores, detection, similarity }) {
   // The periodic pattern can be forged, so say what a name is worth without it.
   const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
   const advice = isBlind ? " Add the original for stronger evidence." : "";
-  const texts = weak.map((score) => `If the pattern was forged, the chance for ${nameOf(score)} is ${odds(score.chance_if_forged)}.${advice}`);
+  const texts = weak.map((score) => `The evidence for ${nameOf(score)} partly relies on the watermark’s pattern, which can be forged. If the pattern was forged, the chance of a coincidence is ${odds(score.chance_if_forged)}.${advice}`);
   for (const score of scores.filter((score) => score.marked_share !== undefined)) {
     texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}.`);
   }
   if (similarity < SIMILARITY_WARNED) {
-    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The name holds only for that part.";
+    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "Only the matching part is known to come from the recipient’s copy.";
     texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);
   } else if (isBlind && shown.sent.length) {
     texts.push("It was not compared with its original, which was not among those given.");
@@ -209,7 +209,7 @@ function leadItem({ kind, message, mark, record }, isBesideName) {
   // The record of a similar image stands only for that image, so its recipient is not shown.
   if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, isBesideName ? h("strong", {}, label) : null, explanation));
   const name = nameOf(record.mark);
-  const subject = kind === "forgery" ? `No evidence against the recipient: the watermark is from the copy for ${name}` : `Unconfirmed: the copy for ${name}`;
+  const subject = kind === "forgery" ? `No evidence against the recipient: the watermark of the copy for ${name} is in a different image, so somebody may have copied it there` : `Unconfirmed: the copy for ${name}`;
   const line = recordLine(label, subject, record);
   line.firstChild.after(explanation);
   return h("li", {}, line);

@@ -33,22 +33,22 @@ function problems(unhealthy) {
 function powerlessLeaders(all) {
   const names = all.filter((node) => roleOf(node) === "Leader" && node.id !== workingLeader() && !isSolo(node)).map((node) => node.id);
   if (workingLeader() || !names.length) return [];
-  return [`${list(names)} still ${names.length > 1 ? "have" : "has"} the role of leader, but cannot commit.`];
+  return [`${list(names)} still ${names.length > 1 ? "have" : "has"} the role of leader, but cannot store records.`];
 }
 
 /** Explains the rows of the nodes in solo mode. */
 function soloNodes(all) {
   const names = all.filter(isSolo).map((node) => node.id);
   if (!names.length) return [];
-  return [`${list(names)} ${names.length > 1 ? "are" : "is"} in solo mode, and cannot commit.`];
+  return [`${list(names)} ${names.length > 1 ? "are" : "is"} in solo mode, and cannot store records.`];
 }
 
 /** Returns what the cluster can still do. */
 function consequence(status) {
   if (isFromSoloNode(status)) return "Embed and Extract work, but make no records.";
   if (!status.cluster_uuid) return "The cluster has not formed yet.";
-  if (!status.quorum) return "Writes fail until a majority of the nodes reach each other again.";
-  return status.can_lose > 0 ? `The cluster survives the loss of ${plural(status.can_lose, "node")}.` : "The next loss costs the quorum.";
+  if (!status.quorum) return "Writes fail until more than half of the nodes (a quorum) reach each other again.";
+  return status.can_lose > 0 ? `The cluster survives the loss of ${plural(status.can_lose, "node")}.` : "If one more node fails, the cluster cannot store new records.";
 }
 
 /** The style sheet hides a good verdict on a single node. */

@@ -42,21 +42,21 @@ function show() {
 /** Returns the `outcome` and the `detail` of a write that has failed with `error`. */
 function judge(node, error) {
   if (error.code === "no_quorum") return { outcome: Fate.UNKNOWN, detail: `${node} responded \`no_quorum\`. The write may still be committed later.` };
-  if (error.code === "unreachable") return { outcome: Fate.UNKNOWN, detail: `${node} did not respond. The write may have been committed all the same.` };
+  if (error.code === "unreachable") return { outcome: Fate.UNKNOWN, detail: `${node} did not respond. The cluster may still have stored the write.` };
   return { outcome: error.status >= 500 ? Fate.UNKNOWN : Fate.REFUSED, detail: sentence(error.message) };
 }
 
 /** Sends one test write to `node`, and shows its outcome. Does not retry, and does not throw. */
 export async function sendWrite(node) {
   count += 1;
-  const write = { number: count, node, id: newId(), outcome: Fate.WAITING, detail: "It needs a quorum.", reads: 0, uncommittedAt: performance.now() };
+  const write = { number: count, node, id: newId(), outcome: Fate.WAITING, detail: "More than half of the nodes must store it.", reads: 0, uncommittedAt: performance.now() };
   writes = [write, ...writes].slice(0, WRITES_SHOWN);
   show();
   const headers = { "Idempotency-Key": write.id, "X-Test-Run": run, "X-Durability": "quorum" };
   const sent = performance.now();
   try {
     await request("/api/commit", { method: "POST", node, headers, isLost: () => !reachable().includes(node) });
-    Object.assign(write, { outcome: Fate.COMMITTED, detail: `A quorum had it on disk after ${millis(performance.now() - sent)}.` });
+    Object.assign(write, { outcome: Fate.COMMITTED, detail: `More than half of the nodes had stored it after ${millis(performance.now() - sent)}.` });
   } catch (error) {
     Object.assign(write, judge(node, error));
     lookedAt = "";

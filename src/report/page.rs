@@ -30,17 +30,18 @@ const AXIS_NAMES_MAX: usize = 8;
 const TABLE_SCORES: usize = 10;
 
 const LIMITS: [&str; 7] = [
-    "A match proves that the image was made from that copy, or from a smaller image of it that somebody \
-     published. It does not prove who leaked it.",
-    "Anybody who has the recipient's copy, or a large post of it, can pass it on, and can make an image \
-     that names that recipient. No trace detects this.",
-    "The content may have been changed, and only informed detection compares colours. A watermark \
-     can also be moved into an image that looks alike. So compare the leak with the original \
-     yourself.",
+    "A match proves that the image was made from the recipient's copy, or from a smaller version \
+     of that copy that somebody published. It does not prove who leaked it.",
+    "Anybody who has the recipient's copy, or a large version of it that was published, can pass \
+     it on. They can also forge an image that is traced to that recipient. No trace detects this.",
+    "The content may have been changed, and a trace compares colours only if it has the original. \
+     A watermark can also be moved into an image that looks alike. So compare the leak with the \
+     original yourself.",
     "Whoever has the cluster's watermark key can forge any recipient's copy.",
-    "The probabilities cover only coincidence. They are not the probability of innocence.",
-    "A lead is not proof. A recipient who is not named is not cleared either: edits can remove a \
-     watermark.",
+    "The probabilities say only how likely a match is by pure coincidence. They are not the \
+     probability that a recipient is innocent.",
+    "A lead is not proof. A recipient who is not named may still have leaked the image, because \
+     edits can remove a watermark.",
     "This page is not signed. To check it, trace the file with the SHA-256 above again.",
 ];
 
@@ -263,7 +264,7 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
     let title = image.title.as_ref().map_or_else(String::new, |title| format!(": {title}"));
     let detection = match image.detection {
         DetectionMode::Blind => "blind: without the original",
-        DetectionMode::Informed => "informed: the original was aligned and subtracted",
+        DetectionMode::Informed => "informed: the file was compared with the original",
     };
     let unchanged = || "neither cropped, scaled nor rotated".to_owned();
     let names = image.named().map(score_name).join("; ");
@@ -280,9 +281,10 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
         image.forgery_check.map(|check| ("Fine detail", describe_detail(check).to_owned())),
     );
     let explanation = format!(
-        "Each copy has its own fingerprint and its own periodic pattern. Scores are in standard \
-         deviations of the noise, so an uninvolved copy scores near 0. A fingerprint score of {:.1} \
-         names a copy. If the pattern points at the same copy, {:.1} is enough.",
+        "The watermark of each copy has two parts: a fingerprint, and a periodic pattern that is \
+         easier to forge. A score says how clearly that part was found, in standard deviations, \
+         so an uninvolved copy scores near 0. A recipient is named if the fingerprint scores at \
+         least {:.1}. If the pattern points at the same copy, {:.1} is enough.",
         image.threshold, image.confirmation_threshold
     );
     html! {
@@ -300,11 +302,13 @@ fn describe_detail(check: ForgeryCheck) -> &'static str {
     match check {
         ForgeryCheck::NotChecked => "not examined, because that needs the original",
         ForgeryCheck::Thumbnail => {
-            "the watermark was found only in coarse detail, which a thumbnail of the copy has too"
+            "the watermark was found only in coarse detail, which a thumbnail of the copy has \
+             too. So somebody who had only a thumbnail could have forged this image"
         }
         ForgeryCheck::LargerPost => {
-            "the watermark is in detail that a thumbnail of 400 pixels lacks; a larger version of the \
-             copy, or a crop, may have it"
+            "the watermark was also found in fine detail that a thumbnail of 400 pixels lacks. So \
+             a forger would have needed more than such a thumbnail: a larger version of the copy, \
+             or a crop of it"
         }
     }
 }

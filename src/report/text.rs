@@ -97,14 +97,24 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
                 "the ledger is empty; check that this is the right cluster and data directory, or \
                  restore a backup"
             }
-            (false, false) => "no marked image found; add the original, or crop to the image",
-            (false, true) => "no marked image found; crop to the image, or try a better version",
+            (false, false) => {
+                "no marked image found; add your unmarked original, or crop the \
+                leak so that it shows only the image"
+            }
+            (false, true) => {
+                "no marked image found; crop the leak so that it shows only the \
+                image, or try a better version of the leak"
+            }
         }));
     }
     entries.extend(response.file_record.iter().map(|view| {
         Entry::new(match view.record.mark {
             Some(_) => {
-                format!("not proof: another record claims this exact file: {}", describe(view))
+                format!(
+                    "not proof: another record has the checksum of this exact file, but the \
+                     watermark does not confirm that record: {}",
+                    describe(view)
+                )
             }
             None => format!("this exact file was {}", describe(view)),
         })
@@ -159,7 +169,11 @@ impl ProvedFinding<'_> {
         } else if is_blind && partial.is_some() {
             details.push("add the original to confirm this before you act on it".into());
         } else if is_informed && partial.is_some() {
-            details.push("the name holds only for that part".into());
+            details.push(
+                "the recipient is named only for the part that matches; somebody else may have \
+                 added the rest"
+                    .into(),
+            );
         }
         let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
         for view in &self.copies {
@@ -176,7 +190,10 @@ impl ProvedFinding<'_> {
             if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
                 let name = recipient(view);
                 let odds = odds(chance);
-                details.push(format!("for {name}, if the pattern was forged: {odds}{advice}"));
+                details.push(format!(
+                    "even if the watermark's periodic pattern was forged, the chance that {name} \
+                     is named by coincidence is {odds}{advice}"
+                ));
             }
         }
         if file.is_none() {
@@ -240,7 +257,8 @@ fn lead_entry(lead: &Lead, is_other_image: bool) -> Entry {
             Some(format!("unconfirmed: {}", facts.into_iter().flatten().join("; ")))
         }
         (LeadKind::Forgery, Some(view)) => Some(format!(
-            "no evidence against the recipient: the watermark is from {}",
+            "no evidence against the recipient, because somebody else may have put this watermark \
+             into the image: it is from {}",
             describe(view)
         )),
         // The record stands only for its image. Its id would point at an uninvolved recipient.
@@ -385,7 +403,8 @@ the copy made for carl
   image: carl.jpg
   scaled to 50 %
   chance of a coincidence: tiny
-  for carl, if the pattern was forged: less than 1 in 10,000; add the original for stronger evidence";
+  even if the watermark's periodic pattern was forged, the chance that carl is named by coincidence \
+is less than 1 in 10,000; add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
 
@@ -422,7 +441,10 @@ the copy made for carl
         };
         let partial = lines(0.794);
         assert!(partial.contains("\nonly 79 % of it matches"), "{partial}");
-        assert!(partial.contains("the name holds only for that part"), "{partial}");
+        assert!(
+            partial.contains("the recipient is named only for the part that matches"),
+            "{partial}"
+        );
         let whole = lines(0.796);
         assert!(!whole.contains("only"), "{whole}");
     }
@@ -467,7 +489,8 @@ the copy made for carl
 
     #[test]
     fn no_match_gives_the_next_step() {
-        assert!(text(&naming(&[])).ends_with("add the original, or crop to the image"));
+        let step = "add your unmarked original, or crop the leak so that it shows only the image";
+        assert!(text(&naming(&[])).ends_with(step));
         assert_eq!(summary(&naming(&[]), false).remedy, Some(Remedy::AddOriginal));
         assert_eq!(summary(&naming(&[]), true).remedy, None);
     }

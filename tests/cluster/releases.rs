@@ -191,7 +191,12 @@ fn check_backup(release: &Release) {
     if release.has_mark_options {
         expect(&cluster, 0, &mark);
     } else {
-        expect_output(&cluster, &mark, 0, "the ledger lacks the options of 1 older copy");
+        expect_output(
+            &cluster,
+            &mark,
+            0,
+            "which options, such as --metadata, were used for 1 older copy",
+        );
         let without_metadata = [&mark[..], &["--metadata=none"]].concat();
         expect_output(&cluster, &without_metadata, 1, "its record is too old");
     }

@@ -116,7 +116,8 @@ fn robust_size(capacity: Option<RobustCapacity>) -> String {
             "nothing; use a larger photo with more texture".to_owned()
         }
         Some(RobustCapacity { capacity_bytes, invisible_bytes }) => format!(
-            "{capacity_bytes} bytes, always detectable; more than {invisible_bytes} may be visible"
+            "{capacity_bytes} bytes, always detectable by software; above {invisible_bytes} \
+             bytes, people may see noise"
         ),
     }
 }

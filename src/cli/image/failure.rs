@@ -50,6 +50,12 @@ pub fn report(
     if as_json {
         print_line(file, &format!("{json_prefix}{error:#}"), &code(error));
     }
+    if error.downcast_ref() == Some(&StegoError::NoPayload) {
+        let with_hint = anyhow::anyhow!(
+            "{error:#}. If this image is a marked copy, `stegcluster trace` reads its watermark"
+        );
+        return output::report(exit::from_error(error), &prefix, &with_hint);
+    }
     output::report(exit::from_error(error), &prefix, error)
 }
 

@@ -75,8 +75,9 @@ impl PassphraseArgs {
 pub fn check_no_value() -> Result<()> {
     anyhow::ensure!(
         !is_flag_followed_by_word(),
-        "the word after -p names no file. -p takes no value, because other users would see it; it \
-         asks for the passphrase"
+        "-p takes no value, because other users of this machine could see a passphrase on the \
+         command line. Remove the word after -p, and the command asks for the passphrase. If that \
+         word was meant as a file, no such file exists"
     );
     Ok(())
 }
@@ -177,7 +178,13 @@ fn read_for_embedding(file: &Path) -> Result<Passphrase> {
         PassphraseKind::Lines => "it has several lines",
         PassphraseKind::Binary => "it is not UTF-8 text",
     };
-    output::warn(file, &format!("{reason}, so the whole file is the key, and extract needs it"));
+    output::warn(
+        file,
+        &format!(
+            "{reason}, so the whole file is the key. The receiver needs this same file for `extract \
+         --passphrase-file`"
+        ),
+    );
     Ok(passphrase)
 }
 

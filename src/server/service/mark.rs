@@ -492,7 +492,10 @@ mod tests {
         let photo = stegcluster_stego::default_cover();
         let old = mark(&fixture, "a", &rated(photo, 1), "anna").await.unwrap();
         let error = trace(&old, rated(photo, 5)).await.unwrap_err();
-        assert!(error.to_string().contains("a rating or a keyword is a change"), "{error}");
+        assert!(
+            error.to_string().contains("must be unchanged too, even a star rating or a keyword"),
+            "{error}"
+        );
 
         let raise =
             Command::RaiseFormat { version: FORMAT_WITH_PIXEL_DIGEST, members: Default::default() };

@@ -33,10 +33,10 @@ const SCORES_MAX: usize = 1000;
 /// A fingerprint with a lower score than this looks absent, not weak.
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
-const IS_SUBTRACTED: &str =
-    "the image also has the negative of another copy's watermark, so do not act on the name alone";
+const IS_SUBTRACTED: &str = "somebody seems to have subtracted another copy's watermark from this \
+    image, as a forger might, so do not act on the name alone";
 const IS_UNRECORDED: &str =
-    "the watermark is one of this cluster, but the ledger has no record of it";
+    "the watermark matches a key of this cluster, but the ledger has no record of it";
 
 /// A request to trace an image.
 #[derive(Clone)]
@@ -482,8 +482,10 @@ fn describe_image(
         return Ok(());
     };
     if !is_anybody_named && traced.leads.len() == leads_before {
-        let message =
-            format!("the file shows a recorded image, but nobody's fingerprint; {next_step}");
+        let message = format!(
+            "this is one of your images, but no recipient's watermark could be read; \
+                 {next_step}"
+        );
         traced.leads.push(lead(LeadKind::Similar, newest, message));
     }
     for lead in &mut traced.leads[leads_before..] {
@@ -528,7 +530,7 @@ fn describe_image(
 fn next_step(has_original: bool) -> &'static str {
     match has_original {
         true => "look for a larger or less edited version of the leak",
-        false => "add the original, or crop to the image",
+        false => "add your unmarked original, or crop the leak so that it shows only the image",
     }
 }
 
@@ -540,27 +542,29 @@ fn unproved(
 ) -> Option<(LeadKind, String)> {
     match copy.outcome {
         Outcome::Unconfirmed if is_another_named && copy.fingerprint < NOISE_SCORE_MAX => {
-            let message = "a periodic pattern without its fingerprint is in an image that was \
-                           made from another copy";
+            let message = "the image was made from another copy, but also has a part of this \
+                copy's watermark: its periodic pattern, which can be forged, without its \
+                fingerprint";
             Some((LeadKind::Forgery, message.to_owned()))
         }
         Outcome::Unconfirmed => {
-            let message = "a periodic pattern, which can be forged, points at a copy whose \
-                           fingerprint is too weak";
+            let message = "one part of a copy's watermark was found: its periodic pattern, which \
+                can be forged. The other part, its fingerprint, is too weak to confirm that copy";
             Some((LeadKind::Unconfirmed, format!("{message}; {next_step}")))
         }
         Outcome::Faint => {
-            let message = "a copy's watermark was found, but it is too faint for a name";
+            let message = "a copy's watermark was found, but it is too faint to name the recipient";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::UnmarkedDetail => {
-            let message =
-                "a copy's watermark is in the coarse structure, but not in the fine detail";
+            let message = "a copy's watermark is in the coarse structure, but not in the fine \
+                detail. Somebody may have forged this image from a thumbnail of that copy";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::ForeignDetail => {
-            let message = "a copy's watermark is in the coarse structure, but the fine detail has that \
-                           of another copy";
+            let message = "a copy's watermark is in the coarse structure, but the fine detail \
+                comes from another copy. Somebody may have forged this image from a thumbnail of \
+                the first copy";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::Named { .. } | Outcome::Absent => None,
@@ -604,7 +608,7 @@ fn stray_lead(
     Ok(match stray {
         Stray::WrongImage => {
             let message =
-                "the file has a watermark, but does not show the image that it belongs to";
+                "the file has the watermark of a copy, but does not show that copy's image";
             let message = format!("{message}; if that image was heavily edited, {next_step}");
             lead(LeadKind::Forgery, record, message)
         }

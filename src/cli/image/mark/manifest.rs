@@ -90,12 +90,15 @@ impl Manifest {
             match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
                 (Some(new), _) => ensure!(
                     new.eq_ignore_ascii_case(email),
-                    "{path} lists {name} with the address {email}, not {new}; give another person \
-                     another name, or correct the address in that file"
+                    "{path} lists {name} with the address {email}, not {new}. If these are two \
+                     people, give the new person a different name in your list. If the address \
+                     has changed, correct it in {path}"
                 ),
                 (None, Some(new)) => bail!(
                     "{path} lists {email} as {name}, not as {new}, so this address would get its \
-                     copies twice; give a new namesake another name, or delete the copies for {name}"
+                     copies twice. Call this person {name} in your list again; if a new person \
+                     has the same name, give the new person a different name. Or, to use the name \
+                     {new}, first delete the image files that were made for {name}"
                 ),
                 (None, None) => {}
             }

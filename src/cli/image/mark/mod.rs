@@ -530,8 +530,9 @@ impl Marker<'_> {
         }
         if counts.unchecked > 0 {
             output::eprint(&format!(
-                "warning: the ledger lacks the options of {}, which may differ from those of this \
-                 run; --force makes all copies again",
+                "warning: the ledger does not say which options, such as --metadata, were used \
+                 for {}, so they may differ from those of this run. --force makes all copies \
+                 again; the copies that you have sent stay traceable",
                 counted(counts.unchecked, "older copy")
             ));
         }

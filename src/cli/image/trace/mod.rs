@@ -164,8 +164,11 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     let trace = |path: &Path, (), messages: &mut Messages| {
         let file = files::read_image(path, FILES_BYTES_MAX)?;
         for unused in named.iter().flat_map(|named| named.too_large(file.len() as u64)) {
-            messages
-                .warn(unused, "not used, because it does not fit into a request with the image");
+            messages.warn(
+                unused,
+                "this original was not used, because it and the leak together are \
+                    too large to send to a node",
+            );
         }
         let traced = source.trace(&file, &client.session(), consistency)?;
         let response = &traced.public_response();

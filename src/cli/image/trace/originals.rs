@@ -184,7 +184,8 @@ impl Originals {
         if skipped > 0 {
             let skipped = counted(skipped, "file");
             output::error(&format!(
-                "--original: skipped {skipped} from which no copy was marked; if you miss one, {ORIGINAL_ADVICE}"
+                "--original: skipped {skipped} from which no copy was marked. If an original that \
+                 you need was skipped, {ORIGINAL_ADVICE}"
             ));
         }
         let files = known.into_iter().unique_by(|it| it.marked_as.clone()).collect_vec();
@@ -307,7 +308,8 @@ pub fn trace_in_batches<'a>(
         let repeated_count = batch.len();
         queue.splice(..0, batch);
         if batch_length(&queue, free_bytes) == repeated_count {
-            let warning = "not all originals were used; crop to one image, and trace again";
+            let warning = "not all originals were used; crop the leak so that it shows only one \
+                image, and trace it again";
             response.warnings.push(Warning::new(ORIGINALS_SKIPPED, warning));
             return Ok(Traced { used, ..Traced::blind(response) });
         }

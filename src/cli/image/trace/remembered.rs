@@ -153,8 +153,8 @@ impl Remembered {
         let gone = gone.iter().filter(|it| !present.contains(&it.pixel_digest));
         let gone = gone.unique_by(|it| it.pixel_digest).collect_vec();
         let message = format!(
-            "the search has left out {} that {} moved, changed or deleted, such as {}. If the image may come \
-             from there, pass the unchanged file with --original",
+            "the search has left out {} that {} moved, changed or deleted, such as {}. If the \
+             leak may show such an original, pass the unchanged file with --original",
             counted(gone.len(), "original"),
             if gone.len() == 1 { "was" } else { "were" },
             gone.first()?.path.escaped()

@@ -327,8 +327,10 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     }
     if summary.spurious_elections > 0 {
         let leaders = counted(summary.spurious_elections, "healthy leader");
-        text +=
-            &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
+        text += &format!(
+            "! the cluster replaced {leaders} that the drill had not touched;\n  is a machine \
+                 or the network overloaded?\n"
+        );
     }
     let elections = run_report::drill::election_criterion(&report.iterations);
     if elections.is_met.is_some() {
@@ -366,11 +368,11 @@ fn details(report: &DrillReport) -> String {
         summary.counts.ok, summary.counts.failed, summary.counts.unknown, summary.counts.retried
     );
     text += &format!(
-        "history: {} operations with {} reads, {} records not linearizable\n",
+        "history: {} operations with {} reads, {} records read outdated or changed\n",
         summary.linearizable_checked, summary.linearizable_reads, summary.linearizable_missed
     );
     text += &format!(
-        "leaders: {} terms led, {} of them by two nodes\n",
+        "leaders: {} terms had a leader, {} of them had two (must be 0)\n",
         summary.terms_led, summary.terms_conflicting
     );
     text

@@ -234,7 +234,9 @@ fn summary(report: &FailoverReport) -> String {
         named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {}", format_ms(ms?))));
     text += &match report.measurement.0 {
         Some(_) => format!("{}\n", known.format(", ")),
-        None => "no times, because no node remembers how the failover began\n".to_owned(),
+        None => "the failover could not be timed, because no node remembers how the failover \
+            began\n"
+            .to_owned(),
     };
     if let Some(command) = &report.start_command {
         text += &format!("{}\n", start_advice(old_leader, command));

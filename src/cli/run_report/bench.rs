@@ -37,7 +37,8 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         findings.push(format!("{embeds} made no record, because the node had no quorum."));
     }
     if !report.node_losses.is_empty() {
-        let caution = "A node stopped responding. Only failover-drill looks for lost records.";
+        let caution = "A node stopped responding during this run. bench does not check whether \
+            records were lost; failover-drill does.";
         findings.push(caution.to_owned());
     }
     if report.interrupted {
@@ -75,7 +76,8 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
                     .collect_vec(),
             ),
         ],
-        criteria_note: "These criteria change neither the verdict nor the exit code.",
+        criteria_note: "These criteria are only for your information. They change neither the \
+            verdict nor the exit code.",
         chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
         results: html! { (incident_table(&incidents)) (nodes(report)) },
         details: details(report),

@@ -87,8 +87,8 @@ pub fn html(report: &DrillReport) -> String {
             Criterion::failed_requests(report.summary.counts),
             election_criterion(&report.iterations),
         ],
-        criteria_note: "The drill fails if it misses the first criterion. The time of an election \
-            depends on the machine, so it does not change the verdict.",
+        criteria_note: "The drill fails if it misses the first criterion. How long an election \
+            takes depends on the machine, so the second criterion does not change the verdict.",
         chart: chart(report),
         results: results(report),
         details: details(report),
@@ -118,11 +118,12 @@ fn figures(report: &DrillReport) -> Vec<(&'static str, String)> {
 
 fn describe_load(report: &DrillReport) -> String {
     match report.config.plan.clients {
-        0 => "None. The chart shows only the writes with which the drill timed each failover."
+        0 => "None. The chart shows only the small writes that the drill sent to measure how long \
+            each failover took."
             .to_owned(),
         clients => format!(
-            "{} hid files in images, and one more for each node wrote small records. Each sent a request \
-             at most every {} ms.",
+            "{} hid files in images. In addition, one client per node wrote small records. Each \
+             client sent a request at most every {} ms.",
             counted(clients, "client"),
             report.config.plan.pace_ms
         ),
@@ -199,7 +200,7 @@ fn checks(report: &DrillReport) -> Markup {
             found(summary.duplicated, summary.acked, "acknowledged records"),
         ),
         (
-            "Records that a read returned outdated or changed",
+            "Records that were outdated or changed when a client read them",
             found(summary.linearizable_missed, summary.linearizable_reads, "reads"),
         ),
         ("Terms with two leaders", found(summary.terms_conflicting, summary.terms_led, "terms")),

@@ -531,8 +531,9 @@ pub fn secret_replacement(nodes: &[NodeStatus]) -> Option<String> {
         let describe =
             |(secret, nodes): (&str, Vec<&str>)| format!("{secret} on {}", nodes.join(", "));
         format!(
-            "the old secret still works (new secret: {}); once every node has the same new \
-             secret, rename its file to that of the old one on each node",
+            "the old secret still works (new secret: {}); wait until every node has the same new \
+             secret. Then, on each node, rename FILE.new to FILE, where FILE has the old secret. \
+             Keep a copy of the old secret, because your old backups need it",
             groups.into_iter().map(describe).collect::<Vec<_>>().join("; ")
         )
     })

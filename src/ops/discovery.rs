@@ -68,9 +68,10 @@ pub enum DiscoveryError {
     Unreachable(#[source] ClientError),
     /// The user's own node does not respond, and the other members have no TLS.
     #[error(
-        "your own node does not respond. {advice}. Without TLS, commands avoid the other members, because a \
-         stranger may have taken an address. For `bench`, or with a token, you can name a member \
-         that you trust with --servers"
+        "your own node does not respond. {advice}. Without TLS, commands do not use the other \
+         members, because a stranger's machine may now have a member's address. If you are sure \
+         of a member's address, give it with --servers. That works for `bench`; other commands \
+         also need a token"
     )]
     OwnNodeDown { advice: OwnNode },
     /// A request failed, or there was no server to ask.
@@ -82,14 +83,16 @@ pub enum DiscoveryError {
     WouldLoseQuorum { advice: String },
     /// The only nodes on this host belong to another user, or run in a container.
     #[error(
-        "the node at {server} does not run as you, so it gets no files, names or tokens. If you trust \
-         it, add --servers {server}"
+        "the node at {server} belongs to another user or runs in a container, so this command \
+         sends it no files, recipients' names or tokens. If you trust that node, add --servers \
+         {server}"
     )]
     NotOwnNode { server: String },
     /// The command needs all members, which demand a token that they must not get.
     #[error(
-        "this command uses all members, and they need your token, which goes only to your own node. Serve \
-         HTTPS with --tls-dir, or name them: --servers {servers}"
+        "this command uses all members, and they need your token. Without HTTPS it cannot verify \
+         who is at their addresses, so it sends the token only to your own node. Start the nodes \
+         with --tls-dir, or, if you trust these addresses, add --servers {servers}"
     )]
     MembersNeedToken { servers: String },
     #[error(

@@ -57,8 +57,9 @@ impl fmt::Display for OwnNode {
             ),
             Self::Unresponsive(address) => write!(
                 f,
-                "Its process exists, so it is still starting, is frozen, or has a firewall in front \
-                 of {address}. If you have suspended it, resume it with `fg` or `kill -CONT`"
+                "Its process exists, so it is still starting, is frozen, or has a firewall in \
+                 front of {address}. A freeze from `kill-leader`, the drill or the dashboard ends \
+                 by itself. If you have suspended it, resume it with `fg` or `kill -CONT`"
             ),
             Self::Stopped(way_back) => f.write_str(&way_back.describe(Runner::current())),
             Self::Unknown => write!(f, "To start one, {}", Step::AskServe),
@@ -69,7 +70,8 @@ impl fmt::Display for OwnNode {
 /// Returns the sentences, without full stops, for a host on which discovery finds no cluster.
 pub(crate) fn not_found(own: &OwnNode) -> [String; 3] {
     let others = format!(
-        "Or name your cluster with --servers. To try three nodes on this machine, {}",
+        "If your cluster runs on other machines, give their addresses with --servers. To try \
+         three nodes on this machine, {}",
         Step::LocalTrial
     );
     ["no node runs on this host".to_owned(), own.to_string(), others]

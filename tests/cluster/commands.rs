@@ -97,7 +97,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         assert!(!machines.check("n1", &kill, 1, &["needs an admin token"]).contains("SIGKILL"));
         // The node of the package's service user is everybody's own.
         let list = format!("{AS_OTHER} stegcluster records list");
-        machines.check("n1", &list, 1, &["does not run as you"]);
+        machines.check("n1", &list, 1, &["belongs to another user"]);
         let install = "mount -t tmpfs none /var/lib && install -d -o 65534 /var/lib/stegcluster";
         machines.check("n1", &format!("unshare --mount sh -c '{install} && {list}'"), 0, &[]);
         for machine in ["n1", "n2"] {
@@ -255,7 +255,7 @@ fn discovery_sends_no_token_to_the_node_of_another_user() {
             "n1",
             &format!("{AS_OTHER} {list}"),
             1,
-            &["does not run as you", "add --servers http://127.0.0.1:8081"],
+            &["belongs to another user", "add --servers http://127.0.0.1:8081"],
         );
         machines.check("n1", &format!("{AS_OTHER} {list} --servers 127.0.0.1:8081"), 0, &[]);
     });

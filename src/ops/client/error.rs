@@ -71,8 +71,8 @@ pub enum TransportError {
 /// Says what to do if the voters in `lost_data` have lost their data, and the others are no majority.
 pub(crate) fn recovery_advice(lost_data: &[NodeName]) -> String {
     format!(
-        "the data of {} seems to be lost, and the other voters are no majority. If so, only a \
-         recovery helps: {}",
+        "the data of {} seems to be lost, and the remaining nodes are too few for a quorum. First \
+         check whether that data is really gone. If it is, only a recovery helps: {}",
         itertools::join(lost_data, ", "),
         Step::RecoverAnywhere
     )
@@ -81,8 +81,9 @@ pub(crate) fn recovery_advice(lost_data: &[NodeName]) -> String {
 /// Says what to do if these `nodes` run without their files.
 pub(crate) fn missing_files_advice(nodes: &[&NodeName]) -> String {
     format!(
-        "the files of {} were deleted or replaced. Stop no node before `stegcluster backup create \
-         --out FILE` has saved the ledger. Then see \"Missing files\" in operate.md",
+        "the files of {} were deleted or replaced. Do not stop any node yet. First save the \
+         ledger with `stegcluster backup create --out FILE`. Then see \"Missing files\" in \
+         operate.md",
         itertools::join(nodes, ", ")
     )
 }
@@ -130,9 +131,10 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = parse_json(body).ok();
         let (code, message) = match problem {
-            Some(Problem { code: Code::Unauthorized, error, .. }) => {
-                (Some(Code::Unauthorized), format!("{error}; commands take it with --token-file"))
-            }
+            Some(Problem { code: Code::Unauthorized, error, .. }) => (
+                Some(Code::Unauthorized),
+                format!("{error}; to give this command a token, use --token-file"),
+            ),
             Some(problem) => (Some(problem.code), with_remedy(&problem.error, problem.remedy)),
             None => {
                 let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
@@ -171,8 +173,8 @@ impl ClientError {
             )
         } else if status.refused {
             format!(
-                "{count}. The node at a member's address refuses this one; `stegcluster status` says why. \
-                 Start any member that is down"
+                "{count}. The node at a member's address refuses connections from this node; \
+                 `stegcluster status` says why. Start any member that is down"
             )
         } else if is_unreached_by_majority(status)
             && let Some(own) = status.own()
@@ -186,11 +188,13 @@ impl ClientError {
         {
             let absent = status.nodes.iter().filter(|node| !node.responds).map(|node| &node.id);
             format!(
-                "other members may have become voters. Start or reconnect {}, or run `stegcluster status`",
+                "this node reaches a majority of the voters that it knows, but other members may \
+                 have become voters since. Start or reconnect {}, or run `stegcluster status`",
                 itertools::join(absent, ", ")
             )
         } else if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot commit; run `stegcluster status` if this lasts"
+            "enough nodes respond, but they cannot store new records at the moment; run \
+             `stegcluster status` if this lasts"
                 .to_owned()
         } else if is_formed {
             format!(

@@ -82,7 +82,7 @@ fn only_a_node_whose_machine_refuses_connections_is_to_be_started() {
         (
             Silent,
             ClientPort::Silent,
-            "n3 is silent on both ports, so it is unknown whether it runs",
+            "n3 is silent on both ports (for clients and for Raft), so it is unknown whether it runs",
         ),
         (Silent, ClientPort::Foreign, "Something responds at the address of n3"),
         (Rejected, ClientPort::Responds(None), "Something responds at the address of n3"),

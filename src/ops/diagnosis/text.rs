@@ -39,15 +39,17 @@ impl Diagnosis<'_> {
                     "The nodes that respond belong to different clusters, each with its own ledger: {}",
                     clusters.iter().map(|nodes| ledger_size(nodes)).join("; ")
                 ),
-                "Name the nodes of only one with --servers".into(),
+                "To see one of these clusters, give only the addresses of its nodes with --servers"
+                    .into(),
                 format!(
                     "If they should be one cluster, choose the ledger to keep. For each other node, \
                      make a backup with --servers and its address, and {}",
                     Step::SetAside(NodeRef::default())
                 ),
                 format!(
-                    "Start none of them until all are set aside. A node with a secret file then joins \
-                     when it starts. For any other, {}",
+                    "Do this for all of those nodes before you start any of them again. A node \
+                     that you start with --cluster-secret-file (or `secret_file:`) then joins by \
+                     itself. For any other node, {}",
                     Step::InviteBack(NodeRef::default())
                 ),
             ],
@@ -69,10 +71,17 @@ impl Diagnosis<'_> {
             Self::NeedsRecovery(lost_data) => vec![recovery_advice(lost_data)],
             Self::Obstacle { node, text } => vec![format!("{node}: {text}")],
             Self::DivergedLedgers => {
-                vec!["The nodes' ledgers have diverged".into(), SEE_DIVERGED.into()]
+                vec![
+                    "The nodes' ledgers have diverged: they should have the same records, but \
+                    they do not"
+                        .into(),
+                    SEE_DIVERGED.into(),
+                ]
             }
             Self::TwoLeaders => vec![
-                "Two nodes lead in the same term, so their ledgers may differ".into(),
+                "Two nodes lead in the same term, which means that both have won the same \
+                 election. That must never happen, and their ledgers may differ now"
+                    .into(),
                 SEE_DIVERGED.into(),
             ],
             Self::LostData(node) => vec![
@@ -94,7 +103,8 @@ impl Diagnosis<'_> {
                     subject(nodes, "is", "are")
                 ),
                 format!(
-                    "Resume {} with `kill -CONT`, or restart it",
+                    "A freeze from `kill-leader`, the drill or the dashboard ends by itself. \
+                     Otherwise, resume {} with `kill -CONT`, or restart it",
                     plural(nodes, "its process", "each process")
                 ),
             ],
@@ -121,7 +131,9 @@ impl Diagnosis<'_> {
                 "Wait until its lag is 0".into(),
             ],
             Self::Settling => vec![
-                "The cluster is still adapting to a change of its leader, members or links".into(),
+                "The cluster is still adapting to a change of its leader, its members or the \
+                 connections between them"
+                    .into(),
                 "Try again in a few seconds".into(),
             ],
             Self::Warning { text, others: 0 } => vec![(*text).to_owned()],
@@ -149,12 +161,14 @@ impl Diagnosis<'_> {
             ],
             Self::StrayServer(error) => vec![
                 format!("One server sent no status, and is not the address of a member ({error})"),
-                "If its node is still to join, start it. If it was removed or has moved, correct \
-                 cluster.yaml or --servers"
+                "If that address belongs to a node that has not joined yet, start that node. If \
+                 the node was removed or has moved, correct cluster.yaml or --servers"
                     .into(),
             ],
             Self::NeedsToken(servers) => vec![
-                "The other members need your token, so their warnings are missing".into(),
+                "The warnings of the other members are missing here. Those members need your \
+                 token, and this command sends it only to nodes that it can trust"
+                    .into(),
                 format!("To see them, add --servers {servers}"),
             ],
         }
@@ -201,13 +215,16 @@ fn no_source(cause: &NoSource, is_verified: bool) -> Vec<String> {
             vec!["your own node does not respond".into(), own.to_string()]
         }
         NoSource::OwnNodeDown(own) => vec![
-            "Your own node does not respond, so this command could not verify the others".into(),
+            "Your own node does not respond, so this command could not verify that the other \
+             addresses still belong to your cluster"
+                .into(),
             own.to_string(),
         ],
         NoSource::NoResponse { errors, unasked_node } => {
             let all_are = |wanted| errors.iter().all(|error| ClientPort::after(error) == wanted);
             let advice = if !is_verified {
-                "This command could not verify the others, so name one that you trust with --servers"
+                "This command could not verify that the other addresses still belong to your \
+                 cluster. If you are sure of a member's address, give it with --servers"
                     .to_owned()
             } else if all_are(ClientPort::Refuses) {
                 format!(
@@ -215,9 +232,10 @@ fn no_source(cause: &NoSource, is_verified: bool) -> Vec<String> {
                     Step::Start(Vec::new())
                 )
             } else if all_are(ClientPort::Hangs) {
-                "The process there is frozen or overloaded, so resume it with `kill -CONT`, or restart \
-                 it"
-                .to_owned()
+                "The process there is frozen or overloaded. A freeze from `kill-leader`, the \
+                 drill or the dashboard ends by itself. Otherwise, resume it with `kill -CONT`, \
+                 or restart it"
+                    .to_owned()
             } else if let Some(address) = unasked_node {
                 // After a move to another network, a config file has the old addresses.
                 format!(
@@ -245,12 +263,13 @@ fn other_cluster(node: &NodeName) -> Vec<String> {
             "The node at the address of {node} belongs to another cluster, with another ledger"
         ),
         format!(
-            "Run `stegcluster status` on the machine of {node}. If it shows this cluster, {node} only \
-             has another address now, and you must not do the following"
+            "Run `stegcluster status` on the machine of {node}. If it lists the same members as \
+             here, {node} only has another address now. In that case keep its data, and skip the \
+             rest of this advice"
         ),
         format!(
-            "If it shows {node} alone, {node} has lost its data and has begun that ledger. Make a \
-             backup of any new records there, and {}",
+            "If it shows {node} alone, {node} has lost its data and has begun a new ledger. Make \
+             a backup there if that ledger has records that you need. Next, {}",
             Step::SetAside(NodeRef::named(node))
         ),
         format!("Then {}", invite(node)),
@@ -338,8 +357,8 @@ fn stopped(nodes: &[&NodeName], start: &Step, loss: Loss) -> LinkText {
 fn silent(nodes: &[&NodeName], loss: Loss) -> LinkText {
     LinkText {
         fact: format!(
-            "{} silent on both ports, so it is unknown whether {}: {} may be off, have another \
-             address, or be behind a firewall",
+            "{} silent on both ports (for clients and for Raft), so it is unknown whether {}: {} \
+             may be off, have another address, or be behind a firewall",
             subject(nodes, "is", "are"),
             plural(nodes, "it runs", "they run"),
             plural(nodes, "its machine", "their machines")
@@ -360,8 +379,9 @@ fn foreign(node: &NodeStatus) -> LinkText {
             "Something responds at the address of {name}, but not as that member ({detail})"
         ),
         remedy: format!(
-            "run `stegcluster status` on the machine of {name}, and check its address, its name and \
-             its secret"
+            "run `stegcluster status` on the machine of {name}, and check that its node has this \
+             name and this address. If the nodes run with --cluster-secret-file, also check that \
+             this file is the same on all machines"
         ),
         postscript: None,
     }
@@ -372,7 +392,8 @@ fn last_resort(nodes: &[&NodeName], loss: Loss) -> Option<String> {
     Some(match loss {
         Loss::NoAdvice => return None,
         Loss::ShortenList => format!(
-            "Only if {} will not come, and never had a ledger, shorten the node list on all machines",
+            "Only if {} will not take part, and never ran in a cluster that had formed, shorten \
+             the node list on all machines",
             listed(nodes)
         ),
         Loss::LocalTrial => format!("With only one machine, {} instead", Step::LocalTrial),

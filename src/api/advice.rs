@@ -17,8 +17,8 @@ pub const PACKAGE_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
 pub const PACKAGE_HOME: &str = "/var/lib/stegcluster";
 /// Stands for a node's name that the user must fill in.
 const ANY_NAME: &str = "NAME";
-const WITH_OLD_VOLUME: &str =
-    "but only with the old volume, because an empty one may get a second ledger";
+const WITH_OLD_VOLUME: &str = "but only with the old volume, because on an empty volume the node \
+    may begin a second ledger, without your records";
 
 /// Returns the file with the package's settings for the node `name` alone.
 fn variables_file(name: &str) -> String {
@@ -211,7 +211,7 @@ impl Step {
 
             (Self::Begin, _) => begin(runner),
             (Self::AskServe, Terminal) => {
-                "run `stegcluster serve`, which begins no ledger, and says what you can start"
+                "run `stegcluster serve` without flags, which lists the ways to start a node"
                     .to_owned()
             }
             (Self::AskServe, _) => Self::StartHere(NodeRef::default()).describe(runner),
@@ -253,8 +253,8 @@ impl Step {
                 on_a_member(&format!("members remove {name}"), runner)
             }
             (Self::Rejoin, _) => format!(
-                "move the data directory away. A node with a secret file then rejoins when it \
-                 starts. For any other node, {}",
+                "move the data directory away. A node that you start with --cluster-secret-file \
+                 (or `secret_file:`) then rejoins by itself. For any other node, {}",
                 invite(Some(ANY_NAME), runner)
             ),
 
@@ -299,8 +299,9 @@ fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
                 _ => names.iter().map(start).collect::<Vec<_>>().join(", and "),
             };
             format!(
-                "check that {PACKAGE_CONFIG} has no line `init: true` {place}, which would begin a \
-                 second ledger if the data is lost. Then run {commands}. {}",
+                "check that {PACKAGE_CONFIG} has no line `init: true` {place}. Delete that line \
+                 if it is there, because a node that has lost its data would begin a second \
+                 ledger with it. Then run {commands}. {}",
                 if_it_stops(&node)
             )
         }
@@ -363,14 +364,14 @@ fn add_machines(node: &NodeRef, runner: Runner) -> String {
             node.dir_flag()
         ),
         Runner::Systemd => format!(
-            "give every machine the same secret file, and add `secret_file:` beside the list in \
-             {PACKAGE_CONFIG}, as \"Debian package\" in operate.md shows. The list must have {}. Then \
-             run {}",
+            "give every machine the same secret file, and add `secret_file:` with its path and \
+             the list `nodes:` to {PACKAGE_CONFIG}, as \"Debian package\" in operate.md shows. \
+             The list must have {}. Then run {}",
             node.name(),
             node.systemctl("restart")
         ),
         Runner::Container => {
-            "give every container the same --cluster-secret-file beside the node list".to_owned()
+            "give every container the same --cluster-secret-file and the same node list".to_owned()
         }
     }
 }
@@ -420,9 +421,11 @@ fn invite(name: Option<&str>, runner: Runner) -> String {
 fn join_as_service(name: &NodeName, join: &str, invitation: &str) -> String {
     let file = variables_file(name.as_str());
     format!(
-        "use the line below, because the one above would keep the data in a home directory. If the \
-         one above has further flags, first add them as settings to {PACKAGE_CONFIG}. Once {name} \
-         has joined, delete the two new lines from {file}:\n  \
+        "use the command below, because the command above would keep the data in a home \
+         directory. If the command above gives `serve` other flags than --join, --id and \
+         --invitation, first add them as settings to {PACKAGE_CONFIG}; for example, --listen \
+         becomes `listen:`. Once {name} has joined, delete STEGCLUSTER_JOIN and \
+         STEGCLUSTER_INVITATION from {file}:\n  \
          printf 'STEGCLUSTER_JOIN=%s\\nSTEGCLUSTER_INVITATION=%s\\n' {} {invitation} \
          | sudo sh -c 'umask 077; touch $0; chmod 600 $0; cat >>$0' {file} \
          && sudo sed -i '/^init:/d' {PACKAGE_CONFIG} \
@@ -436,9 +439,10 @@ fn start_added(name: &NodeName, command: &str, runner: Runner) -> String {
         Runner::Terminal => format!("run this there: {command}"),
         Runner::Container => format!("start its container with the flags of this line: {command}"),
         Runner::Systemd => format!(
-            "edit {PACKAGE_CONFIG} there: add `secret_file:` with the path of the copy, and replace \
-             `init: true` by the list of all nodes. Run `sudo systemctl enable --now stegcluster@{name}`. \
-             Without the package, run this there instead: {command}"
+            "edit {PACKAGE_CONFIG} there: add `secret_file:` with the path of the copied secret, \
+             and replace `init: true` by `nodes:` with the list of all nodes. Run `sudo systemctl \
+             enable --now stegcluster@{name}`. Without the package, run this there instead: \
+             {command}"
         ),
     }
 }
@@ -478,8 +482,9 @@ fn restore_backup(node: &NodeRef, runner: Runner) -> String {
         ),
     };
     format!(
-        "{}. {begin}. Then run `{restore} backup restore FILE --cluster-secret-file SECRET`, with the \
-         secret that `backup create` has named",
+        "{}. {begin}. Then run `{restore} backup restore FILE --cluster-secret-file SECRET`. \
+         SECRET is the file with the cluster's secret, whose path `backup create` printed when it \
+         made the backup",
         node.while_stopped("start-over", "", runner)
     )
 }

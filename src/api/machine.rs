@@ -41,8 +41,8 @@ pub const OUTDATED: &str = "is an older copy, from before the other members join
 pub fn outdated_advice(node: NodeRef, runner: Runner) -> String {
     let invite = Step::Invite(node.name.clone()).describe(runner);
     format!(
-        "If you have marked images with this copy, or the others are lost, first see \"A node with old \
-         data\" in operate.md. To rejoin, {}. Then {invite}",
+        "If you have marked images while the node ran with this old data, or if the other members \
+         are lost, first see \"A node with old data\" in operate.md. To rejoin, {}. Then {invite}",
         Step::SetAside(node).describe(runner)
     )
 }
@@ -69,13 +69,15 @@ pub fn unreached_advice(own: &NodeStatus) -> String {
 }
 
 /// Follows the advice to open a port. A link that drops large packets looks like a firewall.
-pub const MTU_ADVICE: &str =
-    "if that does not help, check whether the network drops large packets (MTU)";
+pub const MTU_ADVICE: &str = "if that does not help, the network may drop large packets (MTU); \
+    try another network to find out";
 
 /// What to do if other machines cannot reach a node in WSL2.
-pub const WSL_ADVICE: &str = "If WSL2 is behind its default NAT, put networkingMode=mirrored under \
-    [wsl2] in .wslconfig, run `wsl --shutdown`, and open the node's two ports in the Windows firewall. \
-    Or forward them with `netsh interface portproxy`, and put the address of Windows into --peers";
+pub const WSL_ADVICE: &str = "By default, WSL2 is behind NAT, so other machines cannot connect to \
+    it. To change that, put networkingMode=mirrored under [wsl2] in the file .wslconfig in your \
+    Windows user folder, run `wsl --shutdown`, and open the node's client port and Raft port in \
+    the Windows firewall. Or forward both ports with `netsh interface portproxy`, and put the \
+    address of Windows into --peers";
 
 /// What to check if no machine in the own subnet responds at all.
 pub const ISOLATION_ADVICE: &str = "check the addresses and the firewalls, and use another network if \

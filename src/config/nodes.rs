@@ -261,7 +261,9 @@ impl FromStr for NodeList {
             list.add(name, address.trim(), raft)?;
         }
         if list.0.is_empty() {
-            return Err("names no node; use --init instead for a cluster of one".to_owned());
+            return Err(
+                "the node list is empty; to start a single node, use --init instead".to_owned()
+            );
         }
         Ok(list)
     }
@@ -277,7 +279,9 @@ impl NodeList {
     ) -> Result<(), String> {
         let (http, raft) = parse_addrs(address, raft).map_err(|it| format!("node {name}: {it}"))?;
         if http == raft {
-            return Err(format!("node {name} has {http} for clients and for Raft"));
+            return Err(format!(
+                "node {name} has {http} for clients and for Raft, but these need different ports"
+            ));
         }
         if self.0.contains_key(&name) {
             return Err(format!("node {name} is listed twice"));
@@ -403,7 +407,8 @@ fn default_raft_port(client: u16) -> Result<u16, String> {
         _ if client == 0 => Ok(0),
         Some(port) if port > 0 => Ok(port),
         _ => Err(format!(
-            "the default Raft port, {client} - {RAFT_PORT_OFFSET}, is below 1; give one with --raft-listen, \
+            "the default Raft port is the client port minus {RAFT_PORT_OFFSET}, and {client} is \
+             too low for that; use a higher client port, or give a Raft port with --raft-listen, \
              and as HOST:PORT/RAFT_PORT in --peers"
         )),
     }
@@ -429,7 +434,10 @@ fn warnings(count: usize, raft_advertise: &Endpoint, address: SocketAddr) -> Vec
     let mut warnings = Vec::new();
     if count.is_multiple_of(2) {
         let odd = count - 1;
-        warnings.push(format!("{count} nodes survive no more failures than {odd}; use 1, 3 or 5"));
+        warnings.push(format!(
+            "a cluster of {count} nodes survives no more failures than a cluster of {odd}, \
+             because more than half of the nodes must work; use 1, 3 or 5 nodes"
+        ));
     }
     let is_local = address.ip().is_loopback() && !raft_advertise.is_loopback();
     if count > 1 && (raft_advertise.port != address.port() || is_local) {
@@ -577,10 +585,21 @@ mod tests {
     fn address_errors_suggest_a_fix() {
         let table = [
             ("n1", "n2:8082", "", "nodes: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
-            ("n1", ",", "", "nodes: names no node; use --init instead for a cluster of one"),
+            (
+                "n1",
+                ",",
+                "",
+                "nodes: the node list is empty; to start a single node, use --init instead",
+            ),
             ("n1", "n1=ftp://a:1", "", "nodes: node n1: \"ftp://a:1\" is not HOST"),
             ("n1", "n1=a:8081,n1=b:8081", "", "nodes: node n1 is listed twice"),
-            ("n1", "n1=a:80", "", "nodes: node n1: the default Raft port, 80 - 3080, is below 1"),
+            (
+                "n1",
+                "n1=a:80",
+                "",
+                "nodes: node n1: the default Raft port is the client port minus 3080, and 80 is \
+                 too low",
+            ),
             ("n1", "n1=a:8081/0", "", "nodes: node n1: \"0\" is not a Raft port"),
             ("n1", "n1=a:0", "", "nodes: node n1: its port must be a fixed one"),
             ("n1", "n1=0.0.0.0:8081", "", "nodes: node n1: 0.0.0.0:8081 is not an address"),
@@ -594,7 +613,12 @@ mod tests {
             ("n1", "n1=10.0.0.1:8081/8081", "", "has 10.0.0.1:8081 for clients and for Raft"),
             ("n1", "n1=10.0.0.1:8081/10.0.0.2:8081", "", "cannot share 0.0.0.0:8081"),
             ("n1", "", "8081", "listen: \"8081\" is not HOST or HOST:PORT"),
-            ("n1", "", "127.0.0.1:80", "listen: the default Raft port, 80 - 3080"),
+            (
+                "n1",
+                "",
+                "127.0.0.1:80",
+                "listen: the default Raft port is the client port minus 3080, and 80",
+            ),
         ];
         for (id, peers, listen, expected) in table {
             let error = resolve(id, peers, listen, "").unwrap_err();
@@ -606,7 +630,11 @@ mod tests {
     #[test]
     fn unusual_settings_only_cause_warnings() {
         let even = resolve("n1", "n1=127.0.0.1:8081,n2=127.0.0.1:8082", "", "").unwrap();
-        assert_eq!(even.warnings, ["2 nodes survive no more failures than 1; use 1, 3 or 5"]);
+        assert_eq!(
+            even.warnings,
+            ["a cluster of 2 nodes survives no more failures than a cluster of 1, because more \
+                 than half of the nodes must work; use 1, 3 or 5 nodes"]
+        );
         let three = "n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
         assert!(resolve("n1", three, "", "").unwrap().warnings.is_empty());
         let forwarded = resolve("n1", three, "", "127.0.0.1:6001").unwrap();

@@ -37,8 +37,8 @@ pub(super) fn translate(root: &mut Mapping) -> Result<Vec<String>, String> {
     ignored.retain(|section| root.shift_remove(*section).is_some());
     if !ignored.is_empty() {
         warnings.push(format!(
-            "ignoring these sections of phase1-steg-cluster: {}; --print-config shows the \
-             equivalent file",
+            "this file has the format of the old system (phase1-steg-cluster), and these sections \
+             are ignored: {}; --print-config shows the settings in the new format",
             ignored.join(", ")
         ));
     }

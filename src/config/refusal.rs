@@ -88,7 +88,9 @@ impl WayBack {
                 Step::Invite(Some(name.clone())).describe(runner)
             ),
             Self::LeaveOutSudo(None) => {
-                "Leave out sudo, which hides the nodes in your own home directory".to_owned()
+                "Leave out sudo: with it, the command does not find the nodes in your own home \
+                 directory"
+                    .to_owned()
             }
             Self::LeaveOutSudo(Some(package)) => {
                 Self::with_sudo_hint(&Self::StartService(package.clone()).describe(runner))
@@ -167,36 +169,42 @@ impl Refusal {
                 name = other.name(),
             )),
             Self::OtherNodes { members } => Refused(format!(
-                "this machine already has {}. {}. To give that cluster up instead, {}",
+                "this machine already has {}. {}. To leave that cluster and start with an empty \
+                 data directory instead, {}",
                 members.iter().map(NodeRef::name).join(", "),
                 WayBack::Start(members.clone()).describe(runner),
                 word(Step::SetAside(NodeRef::default()))
             )),
             Self::SingleNode { member } => Refused(format!(
-                "{} is a single node with its own ledger, so it joins no other nodes. To keep that \
-                 ledger and add machines, {}. To set it aside instead, {}. Then repeat this start",
+                "{} is a single node with its own ledger, so it joins no other nodes. To keep \
+                 that ledger and add machines, {}. To set that ledger aside and join the other \
+                 nodes instead, {}. Then run this command again",
                 member.name(),
                 word(Step::AddMachines(member.clone())),
                 word(Step::SetAside(member.clone()))
             )),
             Self::OtherCluster { member } => Refused(format!(
-                "{} on this machine belongs to another cluster. To leave it, {}, which keeps the old \
-                 data under another name. Then repeat this start. To stay in that cluster, {}",
+                "{} on this machine belongs to another cluster. To leave it, {}, which keeps the \
+                 old data under another name. Then run this command again. To stay in that \
+                 cluster, {}",
                 member.name(),
                 word(Step::SetAside(member.clone())),
                 word(Step::StartWithoutInvitation(member.clone()))
             )),
             Self::BrokenLink { dir, target } => DataDir(format!(
-                "this node's data was in {}, which is gone. Bring it back, or correct the link {}. \
-                 To go on without that ledger, {}",
+                "this node's data was in {}, which is gone. Bring that directory back, for \
+                 example by mounting its disk. If it has moved, correct the symbolic link {}. To \
+                 go on without that ledger, {}",
                 target.display(),
                 dir.display(),
                 word(Step::SetAside(NodeRef::in_dir(&dir)))
             )),
             Self::UnknownRestrictions { cause } => DataDir(format!(
-                "{cause}, so this node's restrictions are unknown. Start once with \
-                 --allow-less-protection, and with every flag that the node had. Without a node \
-                 list, also give --join and the address of a member"
+                "{cause}, so this node's restrictions are unknown. Those are the settings that \
+                 protect it, such as --tokens, --tls-dir or --listen. Start once with \
+                 --allow-less-protection and every flag that the node had, because a flag that \
+                 you leave out no longer applies. If the node has no node list, also give --join \
+                 and the address of a member"
             )),
             Self::PeersNotSaved { id, dir } => DataDir(format!(
                 "{} has not saved the addresses of its peers. Start it once with the --peers, --config \
@@ -204,8 +212,9 @@ impl Refusal {
                 dir.display(),
             )),
             Self::Copy { id, dir, original } => DataDir(format!(
-                "{} is a copy of {}. To run it as the member, add --join and the address of any \
-                 member. To run it alone, add --peers {id}=127.0.0.1",
+                "{} is a copy of {}. To run {id} from this copy in its cluster, add --join and \
+                 the address of another member. To run it without contact to that cluster, add \
+                 --peers {id}=127.0.0.1",
                 dir.display(),
                 original.display(),
             )),

@@ -242,7 +242,10 @@ fn check(config: &ServeConfig, layer: &Layer) -> Result<(), Mismatch> {
     check_kept_address("raft_listen", config.raft_listen, layer)?;
     let Settings { memory_mib, cover_cache_mib, solo_after, .. } = config.settings;
     let election = Duration::from_millis(config.timings.election_timeout_max_ms);
-    let cause = format!("must be over {election:?}, or nodes go solo during an election");
+    let cause = format!(
+        "must be longer than {election:?}; otherwise nodes would enter solo mode during an \
+         ordinary election"
+    );
     let outlasts_election = match solo_after {
         SoloAfter::Timeout(time) => time > election,
         SoloAfter::Never => true,
@@ -428,7 +431,7 @@ codec_threads: 3
             ("data_dir", "", "--data_dir: data_dir: must name a path"),
             ("cover", "", "--cover: cover: must name a path"),
             ("solo_after", "5", "--solo_after: solo_after: \"5\" is not a duration, such as 5s"),
-            ("solo_after", "1s", "--solo_after: solo_after: must be over 2s"),
+            ("solo_after", "1s", "--solo_after: solo_after: must be longer than 2s"),
             ("supervise", "maybe", "--supervise: supervise: \"maybe\" is neither true nor false"),
             ("codec_threads", "0", "\"0\" is not an integer from 1 to 1024"),
             ("log.format", "xml", "unknown variant `xml`, expected `text` or `json`"),
@@ -458,7 +461,7 @@ codec_threads: 3
     #[test]
     fn empty_node_list_is_rejected() {
         let error = resolve(&layers(&[], &[], "nodes: {}")).unwrap_err().to_string();
-        assert!(error.starts_with("cluster.yaml line 1: nodes: names no node"), "{error}");
+        assert!(error.starts_with("cluster.yaml line 1: nodes: the node list is empty"), "{error}");
     }
 
     #[test]

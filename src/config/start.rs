@@ -228,7 +228,8 @@ fn check_consistent(node: &NodeSettings, has_peers: bool, stored: &Stored) -> Re
     } else if begins && node.join.is_some() {
         "a node cannot have both --init and --join"
     } else if begins && node.nodes.is_some() {
-        "a node with a node list (--peers) needs no such flag; leave out one of the two"
+        "a node with a node list (--peers) needs no such flag. Leave out --init to form a cluster \
+         with the listed nodes, or leave out the list to start a single node"
     } else {
         return Ok(());
     };

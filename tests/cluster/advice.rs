@@ -97,7 +97,7 @@ fn began_a_second_ledger(lab: &mut Lab<'_>) {
     lab.form(None);
     lab.lose_data("n3");
     lab.start_with("n3", "init: true\nlisten: 0.0.0.0:8081\n");
-    let warning = lab.wait("n3", STATUS, "it now has a second ledger");
+    let warning = lab.wait("n3", STATUS, "may have lost its data and begun a second ledger");
     let advice = lab.wait("n1", STATUS, "belongs to another cluster");
     assert_eq!(command(&warning, "members invite"), command(&advice, "members invite"));
     lab.follow_set_aside("n3", &advice);
@@ -178,7 +178,7 @@ fn meant_to_grow(lab: &mut Lab<'_>) {
     let log = if lab.is_packaged() { "journalctl -u stegcluster@n1" } else { "cat log" };
     let refusal = lab.wait("n1", log, "is a single node with its own ledger");
     if lab.is_packaged() {
-        assert!(refusal.contains("add `secret_file:` beside the list"), "{refusal}");
+        assert!(refusal.contains("add `secret_file:` with its path and the list"), "{refusal}");
         // The service of n2 has also run once before the edit.
         lab.start_with("n2", "init: true\n");
         lab.wait("n2", STATUS, "healthy: ");

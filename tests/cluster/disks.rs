@@ -352,7 +352,10 @@ fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
     (0..3).for_each(|index| cluster.start(index));
     for index in 0..2 {
         let waits = poll(TIMEOUT, || {
-            cluster.nodes[index].log().contains("waits for a quorum of").then_some(())
+            cluster.nodes[index]
+                .log()
+                .contains("as soon as the other members have a quorum")
+                .then_some(())
         });
         assert!(waits.is_some(), "{}", cluster.nodes[index].log());
         assert!(cluster.nodes[index].client.status().is_none(), "a corrupt node must not serve");

@@ -365,7 +365,7 @@ fn laptop_on_another_hotspot_than_its_list_is_told_its_address() {
         machines.set_address("n1", "192.168.43.51");
         machines.check("n1", "ip route add default via 192.168.43.1", 0, &[]);
         machines.start_listed_node("n1");
-        let fact = format!("this machine has 192.168.43.51, not {}", address(0));
+        let fact = format!("the address {}, but this machine has 192.168.43.51", address(0));
         for script in ["cat log", "stegcluster status"] {
             machines.wait_for_output("n1", script, &fact);
         }
@@ -621,7 +621,7 @@ fn wrong_id_and_an_isolating_hotspot_are_named() {
             machines.wait_for_output("n3", script, "isolates its clients");
         }
         machines.set_address("n3", &address(21));
-        let fact = format!("this machine has {}, not {}", address(21), address(2));
+        let fact = format!("the address {}, but this machine has {}", address(2), address(21));
         for script in ["cat log", "stegcluster status"] {
             machines.wait_for_output("n3", script, &fact);
         }
@@ -659,7 +659,7 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
         assert_no_start(
             machines,
             "n1",
-            "n3 is silent on both ports, so it is unknown whether it runs",
+            "n3 is silent on both ports (for clients and for Raft), so it is unknown whether it runs",
         );
         firewall(machines, "del", 8081);
         firewall(machines, "del", 5001);

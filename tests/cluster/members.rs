@@ -22,7 +22,7 @@ fn assert_refused(cluster: &Cluster, index: usize, cause: &str) {
     };
     cluster.wait(cause, |_| client.status().filter(|it| it.warnings.iter().any(is_refusal)));
     cluster.wait_solo(index);
-    assert_records_need_a_quorum(cluster, index, "Another node refuses this one");
+    assert_records_need_a_quorum(cluster, index, "Another node refuses connections from this node");
     assert_eq!(client.get("/readyz").unwrap().status, 503);
 }
 

@@ -63,7 +63,8 @@ fn rolled_back_node_waits_for_the_peer_that_has_its_lost_records() {
     cluster.start(2);
     cluster.wait("the restored node waits", |cluster| {
         let log = cluster.nodes[1].log();
-        (log.contains("older copy") && log.contains("waits for a quorum")).then_some(())
+        (log.contains("older copy") && log.contains("as soon as the other members have a quorum"))
+            .then_some(())
     });
     cluster.start(0);
     cluster.wait_healthy();

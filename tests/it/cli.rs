@@ -193,7 +193,7 @@ fn invalid_config_prints_one_line_and_exits_with_2() {
         (
             &["serve", "--timings", "wan", "--solo-after", "5s"],
             &[],
-            "stegcluster: --solo-after: solo_after: must be over 10s, or nodes go solo during an election",
+            "stegcluster: --solo-after: solo_after: must be longer than 10s; otherwise nodes would enter solo mode during an ordinary election",
         ),
         (
             &["serve"],

@@ -36,9 +36,10 @@ pub(super) fn prepare() {
     {
         tracing::warn!(
             machine_lacks = "sandbox",
-            "the sandbox of the image decoders lacks {}. Use Linux 5.13 or later, with `landlock` in \
-             /sys/kernel/security/lsm. A container or a systemd unit must allow the system calls \
-             seccomp and landlock_*",
+            "the sandbox of the image decoders lacks {}. The node still works, but is less \
+             protected against a malicious image. For full protection, use Linux 5.13 or later \
+             with Landlock enabled: `cat /sys/kernel/security/lsm` must list `landlock`. A \
+             container or a systemd unit must allow the system calls seccomp and landlock_*",
             missing.join(" and ")
         );
     }

@@ -60,8 +60,10 @@ pub enum HttpError {
     TargetTooLong,
     /// Too many streams are open.
     #[error("{}", match .0 {
-        ConnLimitError::Total => "all streams of this node are in use; try again shortly",
-        ConnLimitError::PerClient => "too many streams from this address; close one first",
+        ConnLimitError::Total => "this node has too many open streams, such as those of \
+            dashboards; try again shortly",
+        ConnLimitError::PerClient => "too many streams are open from this address; close a tab of \
+            the dashboard or another client first",
     })]
     TooManyStreams(ConnLimitError),
     #[error(
@@ -72,10 +74,11 @@ pub enum HttpError {
     )]
     NoAdminToken,
     #[error(
-        "this cluster is private: a node serves records, mark and trace only to its own machine, and \
-         not through a proxy. Use your own node: leave out --servers, or open the link that `serve` \
-         prints. If your node has no quorum, `stegcluster status` says why. Without a node, you \
-         need nodes that run with --tokens or --open"
+        "this cluster is private: a node lists records, marks images and traces leaks only for \
+         its own machine, and not through a proxy. Use your own node: leave out --servers, or \
+         open the link that `serve` prints. If your node has no quorum, `stegcluster status` says \
+         why. A machine that has no node can do this only if the cluster runs with --tokens or \
+         --open"
     )]
     Private,
     #[error(
@@ -295,7 +298,8 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
             }
             let count = cluster.quorum_count();
             let advice = if cluster.refused {
-                "Another node refuses this one; `stegcluster status` says why. Start any member that is down"
+                "Another node refuses connections from this node; `stegcluster status` says why. \
+                 Start any member that is down"
             } else if count.lacks_nodes() {
                 "Start or reconnect the others"
             } else {

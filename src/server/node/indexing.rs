@@ -34,8 +34,9 @@ pub async fn run(indexer: Indexer, replica: Replica, scheduler: Arc<Scheduler>, 
         scheduler.jobs.shrink_to(job_bytes.saturating_sub(index_bytes));
         replica.metrics.image_index_bytes.set(index_bytes as i64);
         if index_bytes as f64 > MEMORY_SHARE_WARNED * job_bytes as f64 {
-            let warning = "the ledger's index takes much of the memory for images, so this node may \
-                           reject large ones; restart it with a higher --memory-mib";
+            let warning = "the ledger's index of marked images has grown, and leaves less memory \
+                for requests, so this node may reject large images; restart it with a higher \
+                --memory-mib";
             replica.warnings.set(WARNING, warning.to_owned());
         }
         if views.wait_for(|view| view.applied != applied).await.is_err() {

@@ -566,8 +566,8 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
         warnings.set("exposure", message.to_owned());
     }
     if config.settings.allow_less_protection {
-        let message = "allow_less_protection is on: turn it off before the next start, so that a \
-                       forgotten flag stops this node again";
+        let message = "allow_less_protection is on, so this node starts even if you forget a flag \
+            that protected it, such as --tokens. Turn the setting off before the next start";
         warnings.set("protection", message.to_owned());
     }
 }

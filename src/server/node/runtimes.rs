@@ -118,6 +118,7 @@ pub fn kill_later() {
         let _ = kill_process(getpid(), Signal::KILL);
     });
     if let Err(error) = killer {
-        tracing::error!(cause = %error, "if this process hangs at exit, nothing will kill it");
+        tracing::error!(cause = %error, "cannot start the timer that ends this process if it \
+            hangs at exit; if it hangs, use `kill -9`");
     }
 }

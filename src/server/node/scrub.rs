@@ -185,7 +185,8 @@ impl Scrubber {
             Ok(dirs) => dirs,
             Err(error) => {
                 let reason = format!(
-                    "cannot look for old copies ({error}); let it read its data directory and the parent"
+                    "cannot look for old copies of its data ({error}); let the node's user read \
+                     the data directory, and the directory above it"
                 );
                 return ScrubProgress::Blocked(reason);
             }
@@ -198,8 +199,9 @@ impl Scrubber {
         if !set_aside.is_empty() {
             let paths = set_aside.iter().map(|path| path.display()).join(", ");
             reasons.push(format!(
-                "has data from before `start-over`; delete {paths}. If such a ledger never had the name, \
-                 move it elsewhere instead"
+                "has data from before `start-over`; delete {paths}, because the erased name may \
+                 still be there. If you are sure that this data never contained the name, you can \
+                 move it to another directory instead"
             ));
         }
         if reasons.is_empty() {

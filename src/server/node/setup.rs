@@ -79,8 +79,9 @@ impl WrongAddress {
         let id = &config.id;
         Some(match actual {
             Some(actual) => format!(
-                "this machine has {actual}, not {listed}, which the node list gives to {id}. Unless \
-                 NAT forwards that address, {}",
+                "the node list gives {id} the address {listed}, but this machine has {actual}. \
+                 That works only if a router forwards {listed} to this machine (NAT). Otherwise, \
+                 {}",
                 Step::CorrectList
             ),
             None => format!(
@@ -100,11 +101,13 @@ pub fn nat_warning() -> String {
 pub fn second_ledger_warning(config: &ServeConfig, caller: IpAddr) -> String {
     let node = NodeRef::new(&config.id, &config.data_dir);
     format!(
-        "a node with another cluster or another secret keeps calling this single node, from {caller}. \
-         That is harmless if the caller has a wrong address or a mistyped secret, or if you have \
-         recovered this node. But if this machine was a member of that cluster and has lost its \
-         data, it now has a second ledger, and that cluster cannot trace the copies that you mark \
-         here. In that case, first make a backup of any new records. Second, {}. Third, {}",
+        "a node at {caller} keeps calling this single node, but it belongs to another cluster or \
+         has another secret. That is harmless if that node was given a wrong address or a \
+         mistyped secret, or if you have run `recover` here. To find out, run `stegcluster \
+         status` at {caller}. If it lists this machine as a member, this machine may have lost \
+         its data and begun a second ledger. That cluster cannot trace the copies that you mark \
+         here. In that case, first make a backup of any new records, which you can restore into \
+         that cluster later. Second, {}. Third, {}",
         Step::SetAside(node),
         Step::Invite(Some(config.id.clone()))
     )
@@ -154,9 +157,10 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
         && own.faults.is_empty()
     {
         return Some(format!(
-            "no other member responds at its last known address: their machines are off, have moved, \
-             or are cut off by a firewall or the hotspot. If all addresses have changed, {}. If they \
-             work together elsewhere, give this node the address of one, with --join or in its node list",
+            "no other member responds at its last known address: their machines are off, have \
+             moved, or are cut off by a firewall or the hotspot. If all addresses have changed, \
+             {}. If the other members already work together at new addresses, give this node one \
+             of those addresses, with --join or in its node list",
             Step::AnnounceAddress(join.clone())
         ));
     }

@@ -57,14 +57,18 @@ pub enum ServiceError {
          the secret that the backup was made with"
     )]
     WrongSecret,
-    #[error("this node has no secret to seal the watermark keys with")]
+    #[error(
+        "this node does not have the cluster's secret, which it needs to encrypt the watermark \
+         keys; see `stegcluster status`"
+    )]
     NoSecret,
     #[error(transparent)]
     Program(#[from] ProgramError),
     #[error(
-        "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
-         restart all nodes with a new --cluster-secret-file. If the whole data directory is gone, do not \
-         restart: run `stegcluster backup create` on this node's machine"
+        "the file with the cluster's secret is missing or has changed ({cause}), and a backup \
+         needs that secret to encrypt the watermark keys. If the whole data directory is gone, do \
+         not restart: run `stegcluster backup create` on this node's machine. Otherwise put the \
+         file back, or restart all nodes with a new --cluster-secret-file"
     )]
     SecretFileChanged { cause: String },
     #[error(transparent)]
@@ -78,7 +82,10 @@ pub enum ServiceError {
     UnknownOriginal { sha256: Digest },
     #[error("an original cannot be used: {cause}")]
     UnreadableOriginal { cause: String },
-    #[error("not all members are known to read these records; upgrade and start all nodes")]
+    #[error(
+        "these records have a newer format, and not every member has confirmed that it can read \
+         that format; upgrade and start all nodes"
+    )]
     OldFormat,
     #[error("there is no record {id}")]
     RecordNotFound { id: RecordId },

@@ -24,7 +24,10 @@ const HEALTH_GAUGES: [&str; 5] = [
 pub enum NotReady {
     #[error("it is unhealthy ({0})")]
     Unhealthy(NodeCondition),
-    #[error("it is in solo mode, so it makes no records (?solo=true accepts that)")]
+    #[error(
+        "it is in solo mode, so it makes no records (add ?solo=true to the URL to count such a \
+         node as ready)"
+    )]
     Solo,
     #[error("it is still joining its cluster")]
     Joining,

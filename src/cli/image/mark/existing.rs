@@ -132,8 +132,8 @@ impl Conflict {
                  rename that file"
             ),
             Self::Original => format!(
-                "{name} exists already, and is the unmarked original; do not send it to {to}; \
-                 --force overwrites it"
+                "{name} exists already, and is the unmarked original; do not send it to {to}. \
+                 Add --force to replace that file with a marked copy"
             ),
             Self::Unknown => format!(
                 "{name} exists already, but this ledger has no record of it: it was edited, is no \

@@ -56,9 +56,14 @@ pub struct RecoveryReport {
 pub enum RecoverError {
     #[error("{node} never belonged to a cluster, so it has no ledger; {} may be deleted", dir.display())]
     NoLedger { node: String, dir: PathBuf },
-    #[error("{node} was removed, or has not finished joining; recover from another node")]
+    #[error(
+        "{node} was removed, or has not finished joining; run `recover` on another node instead"
+    )]
     NotMember { node: String },
-    #[error("no leader has ever reached {node}, so it has no records; recover from another node")]
+    #[error(
+        "no leader has ever reached {node}, so it has no records; run `recover` on another node \
+         instead"
+    )]
     NeverReached { node: String },
     #[error("{node} is already a single-node cluster; start it")]
     SingleNode { node: String },
@@ -72,8 +77,9 @@ pub enum RecoverError {
     #[error("{} belongs to user {uid}; run this command with sudo -u '#{uid}'", dir.display())]
     OtherUser { dir: PathBuf, uid: u32 },
     #[error(
-        "{0}. Recover from another node, or restore a backup. If only the last writes are missing, \
-         --accept-corruption keeps the rest, but acknowledged records may be lost"
+        "{0}. Run `recover` on another node instead, or restore a backup. If you can do neither, \
+         try --accept-corruption. It keeps the rest if only the last writes are missing, but \
+         acknowledged records may be lost"
     )]
     Corrupt(String),
     #[error(transparent)]

@@ -114,8 +114,8 @@ fn request_identity(
                 logged_at = Some(clock::now());
                 tracing::error!(
                     dir = %config.data_dir.display(), cause = %quarantine.cause(), %rejection,
-                    "this node's data is corrupt: it waits for a quorum of its peers to rejoin as \
-                     a new member. If too many of them are lost for good, {}",
+                    "this node's data is corrupt. The node will rejoin as a new member as soon as \
+                     the other members have a quorum. If too many of them are permanently lost, {}",
                     Step::RecoverAnywhere
                 );
             }

@@ -328,7 +328,10 @@ impl StatusPublisher {
         let peer = &node.id;
         match node.condition.filter(|condition| *condition != NodeCondition::Healthy) {
             Some(NodeCondition::NotReplicating) if *peer == self.replica.config.id => {
-                tracing::warn!("the leader reports that this node does not replicate");
+                tracing::warn!(
+                    "the leader reports that this node does not replicate, so it gets no new \
+                     records; check the network between this node and the leader"
+                );
             }
             // The watchdog and the admin executor log this node's other problems.
             _ if *peer == self.replica.config.id => {}

@@ -29,6 +29,7 @@ impl Diagnosis<'_> {
         self.parts().into_iter().map(|part| part + ".").collect()
     }
 
+    #[allow(clippy::too_many_lines, reason = "a table with one text for each diagnosis")]
     fn parts(&self) -> Vec<String> {
         match self {
             Self::NoSource { cause, is_verified } => no_source(cause, *is_verified),

@@ -149,7 +149,8 @@ fn respond_to_corruption(config: &ServeConfig, error: NodeError) -> NodeError {
     if response == CorruptionResponse::MarkAndRejoin {
         // Rejoin in a new process, because old threads may still use the directory.
         tracing::error!(%cause, "this node's data is corrupt; restarting to rejoin");
-        tracing::error!(cause = %restart::reexec(), "this node cannot restart");
+        let cause = restart::reexec();
+        tracing::error!(%cause, "this node cannot restart");
     }
     NodeError::Corrupt { dir, cause }
 }

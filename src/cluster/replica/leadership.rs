@@ -64,7 +64,9 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
             tracing::warn!(%leader, term, "stepped down: another node is the leader");
         }
         // After a restart, this is the leader that Raft remembers, which may be down.
-        Some(leader) => tracing::info!(%leader, term, "{leader} was elected for term {term}"),
+        Some(leader) => {
+            tracing::info!(%leader, term, "this node knows {leader} as the leader of term {term}");
+        }
         None if is_deposed => tracing::warn!(term, "stepped down: no leader yet"),
         None => tracing::info!(term, "no leader at present"),
     }

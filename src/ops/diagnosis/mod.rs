@@ -7,7 +7,6 @@ mod tests;
 mod text;
 
 use itertools::Itertools as _;
-use stegcluster_api::admin::FaultAction;
 use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus, ObstacleKind};
 use stegcluster_api::ident::NodeName;
@@ -37,13 +36,8 @@ pub enum Diagnosis<'a> {
     DifferentClusters(Vec<Vec<&'a NodeStatus>>),
     /// A node's data directory belongs to another cluster, whose nodes all ran on one machine.
     LeftoverCluster(&'a NodeName),
-    /// A fault from `/admin/faults` is still in effect.
-    InjectedFault {
-        /// The first running node that has a fault.
-        node: &'a NodeName,
-        /// Its faults. Never empty.
-        faults: &'a [FaultAction],
-    },
+    /// These running nodes have faults from `/admin/faults` that are still in effect.
+    InjectedFaults(Vec<&'a NodeStatus>),
     /// These voters have lost their data, and the others are no majority.
     NeedsRecovery(&'a [NodeName]),
     /// A node says what keeps it from working with the others.
@@ -176,9 +170,11 @@ fn known_cause<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option<
         return Some(Diagnosis::LeftoverCluster(leftover.node.as_ref()?));
     }
     let own_rows = seen.all_statuses().filter_map(ClusterStatus::own);
-    let mut running = own_rows.chain(status.nodes.iter().filter(|node| node.responds));
-    if let Some(node) = running.find(|node| !node.faults.is_empty()) {
-        return Some(Diagnosis::InjectedFault { node: &node.id, faults: &node.faults });
+    let running = own_rows.chain(status.nodes.iter().filter(|node| node.responds));
+    let faulted = running.filter(|node| !node.faults.is_empty()).unique_by(|node| &node.id);
+    let faulted = faulted.sorted_by_key(|node| &node.id).collect_vec();
+    if !faulted.is_empty() {
+        return Some(Diagnosis::InjectedFaults(faulted));
     }
     if !status.quorum && status.needs_recovery() {
         return Some(Diagnosis::NeedsRecovery(&status.lost_data));

@@ -1,5 +1,6 @@
 //! Tests which problem `status` names.
 
+use stegcluster_api::admin::FaultAction;
 use stegcluster_api::cluster::{LinkFailure, NodeMode, Obstacle, Role};
 use stegcluster_api::ident::ClusterUuid;
 
@@ -64,6 +65,18 @@ fn assert_begins(text: &str, start: &str) {
 #[test]
 fn healthy_cluster_has_no_diagnosis() {
     assert_eq!(text(&NAMES.map(|own| status(own, &[])), &[]), "");
+}
+
+#[test]
+fn each_node_with_an_injected_fault_is_named_once() {
+    let mut statuses = NAMES.map(|own| status(own, &[]));
+    for index in [1, 2] {
+        statuses[index].nodes[index].faults = vec![FaultAction::Isolate];
+    }
+    assert_begins(
+        &text(&statuses, &[]),
+        "n2 has the injected fault isolate. n3 has the injected fault isolate. To end",
+    );
 }
 
 #[test]

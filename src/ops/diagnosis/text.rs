@@ -59,16 +59,7 @@ impl Diagnosis<'_> {
                  machine; {}",
                 leftover_advice(NodeRef::named(node))
             )],
-            Self::InjectedFault { node, faults } => vec![
-                format!(
-                    "{node} has the injected fault {}",
-                    faults.iter().unique_by(ToString::to_string).join(" and ")
-                ),
-                format!(
-                    "To end it, press Restore in the dashboard, or POST /admin/faults/end on {node} \
-                     with an admin token"
-                ),
-            ],
+            Self::InjectedFaults(nodes) => injected_faults(nodes),
             Self::NeedsRecovery(lost_data) => vec![recovery_advice(lost_data)],
             Self::Obstacle { node, text } => vec![format!("{node}: {text}")],
             Self::DivergedLedgers => {
@@ -206,6 +197,16 @@ fn subject(nodes: &[&NodeName], one: &'static str, many: &'static str) -> String
 
 fn invite(node: &NodeName) -> Step {
     Step::Invite(Some(node.clone()))
+}
+
+fn injected_faults(nodes: &[&NodeStatus]) -> Vec<String> {
+    let describe = |node: &&NodeStatus| {
+        let faults = node.faults.iter().unique_by(ToString::to_string).join(" and ");
+        format!("{} has the injected fault {faults}", node.id)
+    };
+    let remedy = "To end a fault, press Restore in the dashboard, or POST /admin/faults/end on its \
+                  node with an admin token";
+    nodes.iter().map(describe).chain([remedy.to_owned()]).collect()
 }
 
 fn no_source(cause: &NoSource, is_verified: bool) -> Vec<String> {

@@ -28,7 +28,8 @@ use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::{Client, ClientError, MarkRequest};
+use stegcluster_ops::client::{Client, ClientError, MarkRequest, Servers};
+use stegcluster_ops::discovery::Cluster;
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
@@ -44,6 +45,8 @@ use crate::flags::servers::{ServersArgs, watermark_client, watermark_servers};
 use crate::output;
 use crate::output::destination::Destination;
 
+/// The release that removes usage terms and the like from the metadata of a copy.
+const VERSION_WITHOUT_TERMS: &str = "0.6.0";
 const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an earlier run keep the old \
     metadata; --force makes all copies again";
 
@@ -235,6 +238,7 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let manifests = open_manifests(args, &delivery, &jobs)?;
     let cluster = args.servers.cluster()?;
     let client = watermark_client(watermark_servers(&cluster)?);
+    warn_of_old_nodes(&cluster, client.servers());
     let marker = Marker {
         args,
         client: &client,
@@ -252,6 +256,21 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
+}
+
+/// Warns of each of `servers` whose copies would lose the terms of their original.
+fn warn_of_old_nodes(cluster: &Cluster, servers: &Servers) {
+    let used = cluster.nodes.iter().filter(|(server, _)| servers.iter().contains(server));
+    for node in used.filter_map(|(_, status)| status.own()) {
+        if node.version == VERSION_WITHOUT_TERMS {
+            output::eprint(&format!(
+                "warning: {} runs version {VERSION_WITHOUT_TERMS}, so the copies that it makes lose \
+                 the usage terms and the licence of their original. If your images have such \
+                 terms, upgrade that node, and mark them again with --force before you send them",
+                node.id
+            ));
+        }
+    }
 }
 
 /// Tells later traces where the `originals` are. The copies are good even if that fails.

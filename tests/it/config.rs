@@ -124,7 +124,12 @@ fn file_of_the_old_system_is_translated() {
     ] {
         assert!(text.contains(line), "{line}: {text}{warnings}");
     }
-    assert!(warnings.contains("phase1-steg-cluster: stego, gui, loadgen;"), "{warnings}");
+    assert!(
+        warnings.contains(
+            "(phase1-steg-cluster), and these sections are ignored: stego, gui, loadgen;"
+        ),
+        "{warnings}"
+    );
     assert!(warnings.contains("n2 uses 5002 instead of 8082"), "{warnings}");
 
     for equivalent in [text, phase1_file(&nodes[..1], "")] {

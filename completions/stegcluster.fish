@@ -31,18 +31,18 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'Invite, add or remove members of the cluster'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if the quorum is lost'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "start-over" -d 'Set a node\'s data aside, to begin or join another cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if most nodes are lost'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "start-over" -d 'Move a node\'s data away, to begin or join another cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "transfer-leader" -d 'Transfer leadership to another node without failing requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d 'Load-test the cluster, and report latency and errors'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Inject faults under load, and verify that no record is lost'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Make the leader fail under load, and check for lost records'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "embed" -d 'Hide a file in a cover image (steganography)'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d 'Extract the embedded file from a stego image'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "reader" -d 'Write the web page with which a receiver extracts a file'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how much a cover image can hide'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "reader" -d 'Write a web page that extracts hidden files in a browser'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how many bytes you can hide in an image'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a leaked image, or a crop of it, to its recipient'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show the ledger\'s records, or erase a name'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show records, or erase a recipient\'s name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N nodes on this machine' -r
@@ -52,18 +52,18 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l peers -d 'All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'Any members, as HOST[:PORT][/RAFT_PORT],...' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'Members to contact, as HOST[:PORT][/RAFT_PORT],...' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invitation -d 'The invitation that `stegcluster members invite` printed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms [default: lan]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it changes' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'The minimum timeouts: lan, or wan if a round trip between nodes takes over 700 ms. A node raises its timeouts by itself on a slow network [default: lan]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require clients to send one of the tokens in this file' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Serve HTTPS to clients, with your certificate node.pem and its key node.key from this directory. They are reloaded when they change. If there is a ca.pem, commands on this machine trust it' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, the same on all nodes. Nodes authenticate each other by it. A copy of a member\'s cluster.secret works too [default: a random one, in the data directory]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or levels for parts of the log. info,messages=debug shows the messages between the nodes. Without this setting, RUST_LOG can turn on more lines' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or levels for parts of the log. info,messages=debug shows the messages between the nodes. If this is not set, the environment variable RUST_LOG can make the log more detailed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print each setting and its source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
@@ -71,136 +71,136 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l unanno
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by the command that deletes this node\'s data directory when it ends'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a ledger, unless this node has one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace, and use the admin token. By default only clients on the node\'s own machine may'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: HTTPS, a secret file, tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use this only once'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Let anyone who reaches the client port read records, mark and trace. By default, only clients on the node\'s own machine may do that'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Allow the node to start with less protection than it had last time'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval -d 'With --watch: the time between two refreshes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l watch -d 'Keep showing the status until Ctrl-C is pressed'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l json -d 'Print JSON instead of the table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode, which has no quorum and stores no new records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
 term\t''
 freeze\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l freeze-for -d 'With --signal freeze: the time until the leader resumes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l timeout -d 'How long to wait for the new leader, and with --wait for the old one' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l wait -d 'Restart the old leader if it has no supervisor, and wait until it has caught up'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l wait -d 'Restart the old leader if nothing else does, and wait until it is up to date'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if the other nodes have no quorum without the leader, and so cannot store records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "invite" -d 'Print the line with which a new machine joins'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "invite" -d 'Print the command that a new machine runs to join the cluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "add" -d 'Add a node that has the cluster\'s secret, and wait until it has joined'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l valid-for -d 'How long the invitations are valid' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l install -d 'Print lines for Linux machines that lack stegcluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l install -d 'Print commands that also install stegcluster, for Linux machines that lack it'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log [default: the one that `serve` uses without flags]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory [default: the one that `serve` uses without flags]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Make a single-node cluster from a node whose last writes are lost. Acknowledged records may be lost too. Other corruption needs a backup. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Make a single-node cluster from a node that has lost its last writes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The data directory of one node [default: all in ~/.local/share/stegcluster]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node with the newest log]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node that is most up to date]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l clients -l num-clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -l reqs-per-client -d 'Requests per client [default: 200, or as many as --duration allows]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l rate -d 'Run an open loop at this total number of requests per second' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l duration -d 'Duration of the run, such as 30s or 5m' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l mode -d 'Request type: embed, extract, roundtrip or commit' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Cover image. Every member gets these test data [default: the node\'s default cover]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'File to embed. Every member gets these test data [default: random bytes]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l mode -d 'Request type: embed, extract, roundtrip (embed, then extract) or commit (only store a record, without an image)' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Cover image, in which the test file is hidden. Every member receives it [default: the node\'s default cover]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'File to embed. Every member receives it [default: random bytes]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret-bytes -d 'Size of each random secret' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: chosen by the node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the test passphrase in this file, or `-` for standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or one for each of --faults if those are more]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or the length of the list in --faults if it is longer]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l faults -d 'The faults to cause, separated by commas, or all: crash, term, freeze, isolate, transfer' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l clients -d 'Number of clients that embed during the drill; 0 for an idle cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s y -l yes -d 'Skip the confirmation prompt'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if the other nodes have no quorum without the leader, so that the cluster cannot store records while the leader is down'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the steps of each failover, the medians, and the checks'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s o -l out -d 'The stego image to write, or `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l cover -d 'Cover image [default: a built-in photo, which is public]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format -d 'Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or HEIC) [default: from the extension of --out]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb (sequential low bits; fastest), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients) [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: all if cover and result are JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format -d 'Output format: png, jpeg or auto [default: from the extension of --out]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Hidden bits per sample (one colour value of a pixel), 1 to 4. More bits hold more, but are easier to detect. Only lsb supports more than 1' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file is the passphrase, even if it has several lines. A newline at the end of a text is ignored' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: from JPEG to JPEG, all (no-location with --robust); otherwise none]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a strong passphrase, gives a JPEG, and is detectable'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Hide up to 4 KiB so that it survives being sent as a photo in a messenger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file is the passphrase, even if it has several lines. A newline at the end of a text is ignored' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
@@ -209,14 +209,14 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -l json -d 'Print the result as JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'With --json, give the capacity for a file that is encrypted with a passphrase. The text always does that'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'With --json, give the capacity for a file that is encrypted with a passphrase. Without --json, the output always assumes a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for-file -d 'A list of recipients; `-` is standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its file name]' -r
@@ -228,92 +228,92 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l re
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The file that was marked, even with new keywords, or a directory of such files; may be repeated' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'Your unmarked original, or a directory of originals; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even one that you have marked on this machine'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "list" -d 'List records, newest first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient. Give the whole name; case is ignored' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, even with new keywords or a rating, or an unchanged copy' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an unchanged copy, or an original. The original\'s metadata, such as keywords, may have changed' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print a line of JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l for -d 'The recipient\'s whole name; case does not matter' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s y -l yes -d 'Do not ask. Needed without a terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "list" -d 'Show the id, creation time and state of each key'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "rotate" -d 'Retire the active key, and mark with a new one'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "create" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum. That node may lack the newest records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l head -d 'Also check that the file includes this head. The head from `backup create` covers records and keys, a `ledger_head` from `status --json` only records' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l head -d 'Also check the backup against this head, a hash that you saved earlier' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l cluster-secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l json -d 'Print a line of JSON for each backup'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'The CA, or the self-signed certificate, of nodes with HTTPS. Makes https:// the default scheme [default: what the config file or the node on this host has]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to decrypt the watermark keys, unless this cluster has the same secret, or `backup create` saved it beside the file' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret of the cluster that made the backup, which decrypts the watermark keys' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore as much as possible, even if the secret or a key is lost'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -69,7 +69,7 @@ fn every_block_is_run() {
 fn backup_is_restored_in_a_new_cluster_and_a_name_is_erased() {
     let [back_up, restore] = scripts("Back up and restore");
     let [erase] = scripts("Erase a name");
-    on_machines(3, &[], |machines| {
+    on_machines(3, &["script"], |machines| {
         form_cluster(machines);
         mark_and_leak(machines, "n1", "anna");
         machines.check("n1", &back_up, 0, &[]);
@@ -86,7 +86,9 @@ fn backup_is_restored_in_a_new_cluster_and_a_name_is_erased() {
         machines.check("n1", &restore, 0, &[]);
         assert_traces(machines, "n1", "anna");
 
-        machines.check("n1", &erase, 0, &["anna"]);
+        // The command asks for confirmation, and only on a terminal.
+        fs::write(machines.home("n1").join("erase.sh"), erase).unwrap();
+        machines.check("n1", "echo y | script -qec 'sh -e erase.sh' /dev/null", 0, &["anna"]);
         machines.wait_for_output("n1", "stegcluster trace leak.anna.jpg", "an erased recipient");
     });
 }

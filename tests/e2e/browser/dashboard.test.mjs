@@ -243,6 +243,9 @@ describe("three nodes", () => {
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
       assert.ok(await page.isHidden("#embed-advice"));
+      const caption = await page.textContent("figure:has(#shown-difference) figcaption");
+      const [changed, total] = caption.replaceAll(",", "").match(/\d+/g).map(Number);
+      assert.ok(changed > 0 && changed <= total, caption);
     });
   });
 

@@ -199,12 +199,12 @@ function resultName(coverName, format) {
  */
 async function compare(original, stego, { changes: found, cover_info }, signal) {
   if (!found) throw new Error("the node has not compared the images. They may differ in size, or be too large");
-  const { width, height, channels } = cover_info;
+  const { width, height } = cover_info;
   const canvas = h("canvas", { id: "shown-difference", role: "img", "aria-label": "Pixels that were changed, made bright" });
-  await drawChanges(canvas, fromBase64(found.map_b64, "image/png"), stego);
+  const changed = await drawChanges(canvas, fromBase64(found.map_b64, "image/png"), stego);
   signal.throwIfAborted();
   const psnr = found.psnr_db === null ? "" : ` PSNR: ${found.psnr_db.toFixed(1)} dB`;
-  const changes = figure(canvas, `${number(found.samples)} of ${number(width * height * channels)} samples changed, shown bright.${psnr}`);
+  const changes = figure(canvas, `${number(changed)} of ${number(width * height)} pixels changed, shown bright.${psnr}`);
   if (!original) return [changes];
   const before = figure(h("img", { id: "shown-before", alt: "" }), "The original");
   showImage(before.querySelector("img"), original, (isShown) => isShown || setText(before.firstChild, "This browser cannot show it."));

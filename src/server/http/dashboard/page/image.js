@@ -28,7 +28,8 @@ async function pixels(blob, width) {
 }
 
 /**
- * Draws the changed pixels on `canvas`, over a faint `image`. Larger changes are brighter.
+ * Draws the changed pixels on `canvas`, over a faint `image`. Larger changes are brighter. Returns
+ * the number of changed pixels.
  *
  * @param {Blob} map a grey image: each pixel's value is the size of its change.
  */
@@ -50,6 +51,7 @@ export async function drawChanges(canvas, map, image) {
   }
   const background = await pixels(image, columns);
   paint(canvas, { columns, rows, peak: changed < peak.length * SPARSE_FRACTION ? dilate(peak, columns, rows) : peak, background });
+  return changed;
 }
 
 /** Dilates each changed point, so that it also covers its neighbours. */

@@ -1064,6 +1064,7 @@ test("in solo mode no node is shown as the leader of the cluster, and the page l
     await page.getByRole("button", { name: `Write to ${leader}` }).click();
     await textIs(page, "#banner", /^No quorum\..*n1, n2 and n3 are in solo mode, and cannot store records\./);
     assert.equal(await page.locator("#nodes .pill.leader, .ring-node.leader").count(), 0);
+    assert.doesNotMatch(await page.textContent("#nodes tbody"), /Leader/);
     await page.getByRole("button", { name: `Restore ${followers[0]}` }).click();
     await textIs(page, "#writes li", /unknown.*A later read/);
   });

@@ -118,8 +118,17 @@ export const isFromSoloNode = (status) => senderOf(status)?.mode === "solo";
 /** Returns true if one of `nodes()` is in solo mode, because it reaches no majority. */
 export const isSolo = (node) => node.mode === "solo" && roleOf(node) !== null;
 
-/** Returns the role of one of `nodes()`, such as "Leader", or null if the node is down. */
+/**
+ * Returns the role of one of `nodes()`, such as "Leader", or null if the node is down. Each solo
+ * node calls itself the leader. As in `ops/health.rs`, that counts only while no other node does.
+ */
 export function roleOf(node) {
+  const role = claimedRole(node);
+  if (role !== "Leader" || node.mode !== "solo") return role;
+  return nodes().some((other) => other.id !== node.id && claimedRole(other) === "Leader") ? "Unknown" : role;
+}
+
+function claimedRole(node) {
   if (!node.responds && !node.isSelfReported) return null;
   // The news of an election is faster than the status. But an isolated leader keeps its role.
   const isOutdated = state.leader.term > node.term && node.voter && node.mode === "normal" && !node.isSelfReported;

@@ -1617,6 +1617,14 @@ describe("batches and formats", () => {
       assert.deepEqual(states.filter((state) => !/^(marked|weak)/.test(state)), ["skipped: a marked copy"]);
       await assertAccessible(page, "the thumbnails");
 
+      // Both leave out the names of the folders that they were given, so these two images collide.
+      const folders = ["Church", "Party: late"].map((name) => path.join(folder, name));
+      assert.throws(() => stegcluster("mark", "--recursive", ...folders, "--for-file", list, "--out", `${out}-2`), /would both be/);
+      await drop(page, "#mark-image", ...folders);
+      await textIs(page, "#mark-image .drop-name", /^3 files/);
+      await page.click("#mark-form button[type=submit]");
+      await textIs(page, "#mark-outcome [role=alert]", /^The copies of Church\/IMG_1\.png and of Party: late\/IMG_1\.png would both be IMG_1\.png\./);
+
       // The file dialog follows the same rule.
       await page.setInputFiles("#mark-image input", ["1.JPG", "1.NEF", "1.xmp", "no extension"].map((name) => path.join(folder, name)));
       await textIs(page, "#mark-image .drop-name", /^2 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);

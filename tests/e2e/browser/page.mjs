@@ -90,10 +90,10 @@ export async function healthyLeader(page) {
   return verdict.jsonValue();
 }
 
-/** Drops the file or the folder at `path` on an element, as a file manager does. */
-export async function drop(page, selector, path) {
+/** Drops the files or the folders at `paths` on an element, as a file manager does. */
+export async function drop(page, selector, ...paths) {
   const { x, y } = await page.locator(selector).boundingBox();
   const session = await page.context().newCDPSession(page);
-  const drag = { x: x + 20, y: y + 20, data: { items: [], files: [path], dragOperationsMask: 1 } };
+  const drag = { x: x + 20, y: y + 20, data: { items: [], files: paths, dragOperationsMask: 1 } };
   for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, ...drag });
 }

@@ -41,13 +41,30 @@ export function skipReason(file) {
   return /\.pdf$/i.test(file.name) ? "convert a PDF to images first" : "not an image";
 }
 
-const pathsInFolders = new WeakMap();
+/** `{path, fullPath}` for each file of a dropped folder. Only `fullPath` has that folder's name. */
+const locations = new WeakMap();
 
 /** Returns the path of `file` below the folder that was dropped, or else its name. */
-export const pathOf = (file) => pathsInFolders.get(file) ?? file.name;
+export const pathOf = (file) => locations.get(file)?.path ?? file.name;
 
 /** Returns true if `file` was found in a folder, so that the user may not have meant it. */
-export const isFromFolder = (file) => pathsInFolders.has(file);
+export const isFromFolder = (file) => locations.has(file);
+
+/**
+ * Returns a sentence on the first two `files` that have the same path, or null. Like the command,
+ * the page leaves the name of a dropped folder out of the paths, and refuses such a collision.
+ */
+export function collision(files) {
+  const fullPath = (file) => locations.get(file)?.fullPath ?? file.name;
+  const byPath = new Map();
+  for (const file of files) {
+    const path = pathOf(file);
+    const other = byPath.get(path);
+    if (other) return `The copies of ${fullPath(other)} and of ${fullPath(file)} would both be ${path}. Rename one of the images, or drop one folder that has both.`;
+    byPath.set(path, file);
+  }
+  return null;
+}
 
 /** Returns the files in a dropped `FileSystemDirectoryEntry`, and in its subfolders. */
 export async function filesBelow(folder, prefix = "") {
@@ -63,7 +80,7 @@ export async function filesBelow(folder, prefix = "") {
   const read = async (entry) => {
     if (entry.isDirectory) return filesBelow(entry, `${prefix}${entry.name}/`);
     const file = await new Promise((resolve, reject) => entry.file(resolve, reject));
-    pathsInFolders.set(file, prefix + entry.name);
+    locations.set(file, { path: prefix + entry.name, fullPath: entry.fullPath.slice(1) });
     return [file];
   };
   return (await Promise.all(children.map(read))).flat();

@@ -6,7 +6,7 @@ import { Batch } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
 import { DropZone } from "./drop.js";
-import { pathOf } from "./files.js";
+import { collision, pathOf } from "./files.js";
 import { Gallery } from "./gallery.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
@@ -220,7 +220,8 @@ export function startMark() {
     if (latest?.isRunning || latest?.batch.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
   });
   onSubmit(form, () => {
-    if (!images.file) outcome.reject("Choose an image first.", form.elements.file);
+    const problem = images.file ? collision(images.files) : "Choose an image first.";
+    if (problem) outcome.reject(problem, form.elements.file);
     else if (!hasRecipients()) outcome.reject("Name at least one recipient.", form.elements.names);
     else outcome.run("read the list of recipients", mark);
   });

@@ -1390,12 +1390,21 @@ describe("batches and formats", () => {
     const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, findings: [finding([0], [], [])], warnings: [{ code: "frames_ignored", message: "only one frame was searched" }] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/v1/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] } }));
+      const responses = [
+        { ...marked, robustness: "strong", warnings: [{ code: "only_ledger", message: "make a backup" }] },
+        { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] },
+      ];
+      await page.route("**/api/v1/mark", (route) => route.fulfill({ json: responses.shift() }));
       await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: traced }));
       assert.equal(await page.locator("input[accept]").count(), 0);
       await show(page, "mark");
-      await page.setInputFiles("#mark-image input", heic);
+      await page.setInputFiles("#mark-image input", png);
       await page.fill("#mark-names", "anna");
+      await mark(page, /^Marked 1 of 1 copy\.$/);
+      await textIs(page, "#mark-warnings", /^Make a backup\.$/);
+      await textIs(page, "#mark-photos .pill.good", /^marked$/);
+
+      await page.setInputFiles("#mark-image input", heic);
       await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\.$/);
       await textIs(page, "#mark-copies", /weak watermark/);
       await textIs(page, "#mark-warnings", /^phone\.heic: The watermark is weak; set Format to PNG\.$/);

@@ -10,12 +10,15 @@ import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, stored
 /** Errors that would repeat for the image's other recipients. */
 const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
 
+/** Warnings about the node. They come with a copy, but say nothing about its image. */
+const NODE_WARNINGS = ["only_ledger", "temporary_ledger", "wrong_clock"];
+
 /** Returns true if no other copy can succeed after `error`. */
 const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.isTransient;
 
 /**
  * All copies that this page has stored, by their `key`, as `{key, original, type, size, record,
- * isWeak, warnings, isDownloaded}`. `original` is the path of the file that was marked.
+ * isWeak, warnings, nodeWarnings, isDownloaded}`. `original` is the path of the marked file.
  */
 const stored = new Map();
 
@@ -130,10 +133,12 @@ export class Batch {
       if (error.code === "idempotency_conflict") return send(renewRecordId(key));
       throw error;
     });
-    const { image_b64, media_type, record, robustness, warnings } = response;
+    const { image_b64, media_type, record, robustness } = response;
+    const warnings = response.warnings.filter(({ code }) => !NODE_WARNINGS.includes(code));
+    const nodeWarnings = response.warnings.filter(({ code }) => NODE_WARNINGS.includes(code));
     const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: pathOf(file), type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
+    stored.set(key, { key, original: pathOf(file), type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
   }
 
   /**

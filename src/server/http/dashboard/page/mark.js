@@ -1,7 +1,7 @@
 // The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the
 // downloads (`delivery.js`). Start at `mark`.
 
-import { warningText } from "./api.js";
+import { warningNotes, warningText } from "./api.js";
 import { Batch } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
@@ -163,13 +163,15 @@ function renamedNote(all) {
   return changes.size ? note("warn", `Several copies would have had the same path. So the copy of ${shortList([...changes])}.`) : null;
 }
 
-/** Returns a note for each different warning, with the images that it is about. */
+/** Returns a note for each different warning, with the images that it is about, if any. */
 function warningsOf(copies) {
   const originals = new Map();
   for (const { original, warnings } of copies) {
     for (const warning of warnings.map(warningText)) originals.set(warning, (originals.get(warning) ?? new Set()).add(original));
   }
-  return [...originals].map(([warning, names]) => note("warn", h("strong", {}, `${shortList([...names])}: `), ...prose(warning)));
+  const aboutImages = [...originals].map(([warning, names]) => note("warn", h("strong", {}, `${shortList([...names])}: `), ...prose(warning)));
+  const aboutNode = new Map(copies.flatMap((copy) => copy.nodeWarnings).map((warning) => [warning.code, warning]));
+  return [...aboutImages, ...warningNotes([...aboutNode.values()])];
 }
 
 function summary({ copies, total, failed }) {

@@ -287,6 +287,7 @@ describe("three nodes", () => {
       await show(page, "trace");
       await leak(false);
       await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
+      assert.match(await page.innerText(".traced"), /check for forgeries was skipped\. Add the original before you accuse/);
       assert.match(await page.textContent("#trace-outcome"), /less than 1 in.*cropped to 5\d %/s);
       await textIs(page, ".traced .proves", /^This does not prove who leaked it: anybody with the copy, or even a small version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
@@ -312,6 +313,7 @@ describe("three nodes", () => {
       await page.setInputFiles("#trace-original input", [white, { ...jpeg, name: "copy.jpg", buffer: copy }, rated]);
       await textIs(page, "#trace-warnings", /^Skipped white\.bmp: no copy was marked.*Skipped copy\.jpg: a marked copy/);
       await textIs(page, ".traced", /This is the copy for legal.*Detectionwith the original/);
+      assert.doesNotMatch(await page.textContent(".traced"), /check for forgeries/);
       const report = await download(page, "#trace-report");
       assert.equal(report.name, "leaked.report.html");
       assert.match(report.bytes.toString(), /^<!doctype html>.*legal/is);
@@ -1436,7 +1438,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
       await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
-      await textIs(page, ".traced .message", /evidence for <b>bob partly relies.*forged, the chance of a coincidence is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged, the chance of a coincidence is less than 1 in 10,000\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));

@@ -25,6 +25,7 @@ const CHANCE_MIN = 1e-9;
  * rounded to 80 %.
  */
 const SIMILARITY_WARNED = 0.795;
+const BLIND_CAVEAT = "Without the original, the check for forgeries was skipped. Add the original before you accuse anybody.";
 
 /**
  * The verdict on an image without a name, by the kind of its lead. The first kind that it has
@@ -158,7 +159,9 @@ function evidence({ images, records }, response) {
   const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
   const scores = images.flatMap((image) => image.scores).filter((score) => score.named);
   const chances = scores.map((score) => score.chance ?? response.chance).filter((chance) => chance !== undefined);
+  const isUnchecked = !isExact && records.some(({ mark }) => mark) && !images.some((image) => image.detection === "informed");
   return [
+    isUnchecked ? note("warn", BLIND_CAVEAT) : null,
     facts([
       ["Chance of a coincidence", chances.length ? odds(Math.max(...chances)) : null],
       ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],

@@ -128,7 +128,7 @@ export function recordDetails(record) {
     ["Record", code(record.id)],
     ["Created", dateAndTime(new Date(record.time_ms))],
     ["For", recipient(record)],
-    ["Title", record.mark?.title],
+    ["Image", record.mark?.title],
     ["Watermark", record.mark && code(record.mark.id)],
     ["Signal", record.signal?.replace("_", " ")],
     ["Marked again from", record.mark?.parents?.map(({ id }) => `the copy with watermark ${id}`).join(", ")],
@@ -138,7 +138,7 @@ export function recordDetails(record) {
     ["Method", record.method === "none" ? "none: an entry without an image" : record.method],
     ["Secret", record.mark || !hasImage(record) ? null : `${record.stego_bytes ? "" : "at most "}${bytes(record.secret_bytes)}`],
     ["Cover", hasImage(record) ? bytes(record.cover_bytes) : null],
-    ["Image", record.stego_bytes ? bytes(record.stego_bytes) : null],
+    ["File size", record.stego_bytes ? bytes(record.stego_bytes) : null],
     ["Acknowledged by", record.durability === "quorum" ? "a quorum" : "one node in solo mode"],
   ];
 }

@@ -15,8 +15,9 @@ const RECORD_LIFE_MS = 30_000;
 
 /**
  * The last writes, the newest first. Each is `{number, node, id, outcome, detail, reads,
- * laterRead, uncommittedAt}`. Its `outcome` is a `Fate`. `uncommittedAt` is when it was
- * sent, or the later time when the cluster last had no quorum.
+ * outlook, uncommittedAt}`. Its `outcome` is a `Fate`. `outlook` is the latest that the page knows
+ * about an unknown outcome. `uncommittedAt` is when the write was sent, or the later time when the
+ * cluster last had no quorum.
  */
 let writes = [];
 let count = 0;
@@ -34,15 +35,15 @@ const Fate = {
 };
 
 function show() {
-  const item = ({ number, node, outcome, detail, laterRead = "" }) =>
-    h("li", { class: `message ${outcome.tone}` }, h("strong", {}, `Write ${number} to ${node}: ${outcome.words}. `), ...prose(`${detail} ${laterRead}`));
+  const item = ({ number, node, outcome, detail, outlook = "" }) =>
+    h("li", { class: `message ${outcome.tone}` }, h("strong", {}, `Write ${number} to ${node}: ${outcome.words}. `), ...prose(`${detail} ${outlook}`));
   byId("writes").replaceChildren(...writes.map(item));
 }
 
-/** Returns the `outcome` and the `detail` of a write that has failed with `error`. */
+/** Returns the `outcome`, the `detail` and the `outlook` of a write that has failed with `error`. */
 function judge(node, error) {
-  if (error.code === "no_quorum") return { outcome: Fate.UNKNOWN, detail: `${node} responded \`no_quorum\`. The write may still be committed later.` };
-  if (error.code === "unreachable") return { outcome: Fate.UNKNOWN, detail: `${node} did not respond. The cluster may still have stored the write.` };
+  if (error.code === "no_quorum") return { outcome: Fate.UNKNOWN, detail: `${node} responded \`no_quorum\`.`, outlook: "The write may still be committed later." };
+  if (error.code === "unreachable") return { outcome: Fate.UNKNOWN, detail: `${node} did not respond.`, outlook: "The cluster may still have stored the write." };
   return { outcome: error.status >= 500 ? Fate.UNKNOWN : Fate.REFUSED, detail: sentence(error.message) };
 }
 
@@ -68,14 +69,14 @@ export async function sendWrite(node) {
 async function lookFor(write) {
   try {
     await request(`/api/test-runs/${run}/records/${write.id}`, { node: state.primary });
-    Object.assign(write, { outcome: Fate.FOUND_LATER, laterRead: "A later read found it, so it was committed after all." });
+    Object.assign(write, { outcome: Fate.FOUND_LATER, outlook: "A later read found the write, so it was committed after all." });
   } catch (error) {
     if (error.code !== "not_found") {
       // The quorum has only just returned. Ask again after the next status.
       lookedAt = "";
     } else if (write.outcome === Fate.UNKNOWN) {
       write.reads += 1;
-      if (performance.now() - write.uncommittedAt < RECORD_LIFE_MS) write.laterRead = "A later read did not find it.";
+      if (performance.now() - write.uncommittedAt < RECORD_LIFE_MS) write.outlook = "A later read did not find the write, so it had not been committed by then.";
     }
   }
   show();

@@ -18,8 +18,8 @@ const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of rec
     others must then elect a new leader. This is called a failover. At the end, the drill looks on every \
     node for each record whose write was acknowledged, that is, confirmed to its client.";
 
-const TRANSFERS: &str = "Between faults, the drill transfers leadership until every voter has failed once. \
-    So a row may begin with another leader than the one that the row above elected.";
+const TRANSFERS: &str = "Between faults, the drill may transfer leadership to a voter that has not \
+    failed yet. So a row may begin with another leader than the one that the row above elected.";
 
 /// Explains why the drill checks more records than its load has made requests.
 pub const MORE_RECORDS: &str = "There are more records than requests, because the drill also writes small records to time each pause.";

@@ -380,16 +380,13 @@ fn plot(image: &TracedImage) -> Figure {
     Figure { x: layout.axis, y, series, events: Vec::new() }
 }
 
+// A phone shows these two columns of the scores as labelled lines below each row.
+const CHANCE: &str = "Chance of a coincidence";
+const CHANCE_IF_FORGED: &str = "If the pattern was forged";
+
 fn score_table(scores: &[CopyScore]) -> Markup {
-    const HEADER: [&str; 7] = [
-        "Rank",
-        "Recipient",
-        "Fingerprint",
-        "Pattern",
-        "Named",
-        "Chance of a coincidence",
-        "If the pattern was forged",
-    ];
+    const HEADER: [&str; 7] =
+        ["Rank", "Recipient", "Fingerprint", "Pattern", "Named", CHANCE, CHANCE_IF_FORGED];
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
     html! {
         div class="scores" role="group" aria-label="The best scores" tabindex="0" {
@@ -410,8 +407,8 @@ fn score_row(rank: usize, score: &CopyScore) -> Markup {
             td { (format!("{:.1}", score.fingerprint)) }
             td { (format!("{:.1}", score.pattern)) }
             td { @if score.named { "yes" } @else { "no" } }
-            td { (score.chance.map(odds).unwrap_or_default()) }
-            td { (score.chance_if_forged.map(odds).unwrap_or_default()) }
+            td data-label=(CHANCE) { (score.chance.map(odds).unwrap_or_default()) }
+            td data-label=(CHANCE_IF_FORGED) { (score.chance_if_forged.map(odds).unwrap_or_default()) }
         }
     }
 }

@@ -46,7 +46,8 @@ const PAUSE_COLOUR: &str = "#e69f00";
 /// have the colour of the surrounding text.
 ///
 /// For a replay, each step has an element of the class `step`. Its `data-y` is the height in the
-/// view box up to which the diagram shows that step.
+/// view box up to which the diagram shows that step. The replay shows the texts of the classes
+/// `summary` and `node` apart from the lanes.
 pub fn diagram(timeline: &Timeline) -> Markup {
     let layout = Layout::new(timeline);
     let width = layout.width;
@@ -56,7 +57,7 @@ pub fn diagram(timeline: &Timeline) -> Markup {
         svg class="diagram" xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (width) " " (height) }
             width=(width) height=(height) font-size="11" fill="currentColor" role="img"
             aria-label={ "Space-time diagram of a failover. " (summary) } {
-            text x=(width / 2) y=(LINE_HEIGHT) text-anchor="middle" font-size="12" font-weight="700" { (summary) }
+            text class="summary" x=(width / 2) y=(LINE_HEIGHT) text-anchor="middle" font-size="12" font-weight="700" { (summary) }
             @for pause in &timeline.pauses { (layout.pause(*pause, timeline.pause_source)) }
             @for lane in &timeline.lanes { (layout.lane(lane)) }
             (layout.steps(&timeline.steps))
@@ -208,8 +209,8 @@ impl<'a> Layout<'a> {
     fn lane(&self, lane: &Lane) -> Markup {
         let x = self.x(&lane.node);
         html! {
-            text x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-family="monospace" font-size="13"
-                font-weight="700" {
+            text class="node" x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-family="monospace"
+                font-size="13" font-weight="700" {
                 (shortened(lane.node.as_str(), NAME_CHARS_MAX))
             }
             @for (span, (top, bottom)) in self.spans(lane) {

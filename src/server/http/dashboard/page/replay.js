@@ -1,8 +1,8 @@
 // Replays the last failover step by step. A node makes the timeline, its sentences and its diagram
-// (`GET /cluster/failover`). This module only veils the part of the diagram after the present step.
+// (`GET /cluster/failover`). This module veils the part of the diagram after the present step.
 
 import { requestJson } from "./api.js";
-import { byId, setAttr, setText, svg } from "./dom.js";
+import { byId, h, setAttr, setText, svg } from "./dom.js";
 import { currentView } from "./router.js";
 import { nodes, on, state } from "./state.js";
 
@@ -10,6 +10,9 @@ import { nodes, on, state } from "./state.js";
 const FETCH_DELAYS_MS = [300, 2500];
 // In a diagram that scrolls, the present step is this far down.
 const STEP_POSITION = 0.8;
+// The names of the nodes lie between these heights of the diagram's view box. The lanes follow.
+const NAMES_TOP_Y = 24;
+const LANES_TOP_Y = 44;
 const KEYS = { ArrowLeft: -1, ArrowRight: 1 };
 
 const picture = byId("replay-picture");
@@ -39,8 +42,31 @@ function showStep(wanted) {
   setAttr(byId("replay-next"), "aria-disabled", isLast);
   setAttr(veil, "visibility", step && !isLast ? null : "hidden");
   if (step) setAttr(veil, "y", picture.querySelectorAll("g.step")[position - 1].dataset.y);
-  const share = step ? veil.y.baseVal.value / picture.firstChild.viewBox.baseVal.height : 0;
-  picture.scrollTop = share * picture.scrollHeight - picture.clientHeight * STEP_POSITION;
+  picture.classList.toggle("stepping", Boolean(step));
+  if (step) scrollToStep(step);
+  else picture.scrollTo(0, 0);
+}
+
+/** Scrolls to the edge of the veil, and on a phone also to the node of `step`. */
+function scrollToStep(step) {
+  const view = picture.getBoundingClientRect();
+  picture.scrollTop += veil.getBoundingClientRect().top - view.top - view.height * STEP_POSITION;
+  const lane = failover.timeline.lanes.findIndex(({ node }) => node === step.node);
+  const name = picture.querySelectorAll(".node")[lane];
+  if (name) picture.scrollLeft += name.getBoundingClientRect().left - view.left - view.width / 2;
+}
+
+/** Shows the diagram in three parts, so that the summary can wrap and the names stay in view. */
+function draw(diagram) {
+  const lanes = new DOMParser().parseFromString(diagram, "image/svg+xml").documentElement;
+  const { width, height } = lanes.viewBox.baseVal;
+  const names = svg("svg", { class: "names", viewBox: `0 ${NAMES_TOP_Y} ${width} ${LANES_TOP_Y - NAMES_TOP_Y}` }, ...lanes.querySelectorAll(".node"));
+  const summary = lanes.querySelector(".summary");
+  summary.remove();
+  lanes.setAttribute("viewBox", `0 ${LANES_TOP_Y} ${width} ${height - LANES_TOP_Y}`);
+  lanes.append(veil);
+  picture.style.setProperty("--width", width);
+  picture.replaceChildren(h("p", {}, summary.textContent), names, lanes);
 }
 
 function show(next) {
@@ -53,12 +79,7 @@ function show(next) {
   byId("replay").hidden = !failover;
   byId("no-replay").hidden = Boolean(failover);
   if (!failover) return;
-  const drawing = new DOMParser().parseFromString(failover.diagram, "image/svg+xml").documentElement;
-  picture.replaceChildren(drawing);
-  drawing.append(veil);
-  // A large diagram scrolls, so that its text stays readable.
-  drawing.style.setProperty("--width", drawing.getAttribute("width"));
-  drawing.style.setProperty("--height", drawing.getAttribute("height"));
+  draw(failover.diagram);
   showStep(isSame ? position : 0);
 }
 

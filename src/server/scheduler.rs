@@ -53,6 +53,8 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a visitor's request that does not fit may block those behind it. Within this time, fast
 /// requests release their memory, so that a steady stream of them cannot starve a large one.
 const BLOCKING_TIME_MAX: Duration = Duration::from_secs(2);
+/// In a queue that moves, a job waits for at most this many timeouts of the queue.
+const JOB_QUEUE_TIMEOUTS_MAX: u32 = 10;
 /// The queue for bodies has moved whenever this much more of all uploads has arrived.
 const UPLOAD_STEP_BYTES: u64 = 1 << 20;
 
@@ -176,7 +178,7 @@ impl Scheduler {
         let wait_in_queue = || async move {
             let client_share = self.jobs.client_share(requester, client_bytes).await;
             let thread = acquire(threads, 1).await;
-            (thread, self.jobs.wait_for(requester, client_share, bytes).await)
+            (thread, self.jobs.wait_for(requester, client_share, bytes, Queueing::InOrder).await)
         };
         // The own user evicts the slow readers instead.
         let fits = |response_bytes: u64| {
@@ -203,7 +205,9 @@ impl Scheduler {
             }
         };
         let finished_jobs = || self.metrics.codec_seconds.get_sample_count();
-        let (thread, memory) = while_moving(self.queue_timeout, finished_jobs, waiting).await?;
+        let wait_max = JOB_QUEUE_TIMEOUTS_MAX * self.queue_timeout;
+        let (thread, memory) =
+            while_moving(self.queue_timeout, wait_max, finished_jobs, waiting).await?;
 
         let running = CancelOnDrop(CancelFlag::default());
         let flag = running.0.clone();
@@ -259,6 +263,16 @@ impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.cancel();
     }
+}
+
+/// How a visitor's request waits for the share of all visitors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Queueing {
+    /// It keeps its place. That suits a job, because only running jobs are in its way.
+    InOrder,
+    /// It goes to the end of the queue after each [`BLOCKING_TIME_MAX`]. That suits an upload,
+    /// because a slow one may be in its way for minutes.
+    LetOthersPass,
 }
 
 /// An amount of memory, which requests get in the order in which they ask.
@@ -340,10 +354,10 @@ impl Budget {
         }
         let waiting = async {
             let client_share = self.client_share(requester, bytes).await;
-            self.wait_for(requester, client_share, bytes).await
+            self.wait_for(requester, client_share, bytes, Queueing::LetOthersPass).await
         };
         let upload_steps = || self.arrived_bytes.load(Ordering::Relaxed) / UPLOAD_STEP_BYTES;
-        while_moving(self.queue_timeout, upload_steps, waiting).await
+        while_moving(self.queue_timeout, TRANSFER_TIMEOUT, upload_steps, waiting).await
     }
 
     /// Waits until the memory of the unread responses meets `condition`.
@@ -362,8 +376,11 @@ impl Budget {
         acquire(&share, permits(bytes)).await
     }
 
-    /// Waits for `bytes` of the share of all visitors, and lets others pass from time to time.
-    async fn visitor_share(&self, bytes: u64) -> OwnedSemaphorePermit {
+    /// Waits for `bytes` of the share of all visitors.
+    async fn visitor_share(&self, bytes: u64, queueing: Queueing) -> OwnedSemaphorePermit {
+        if queueing == Queueing::InOrder {
+            return acquire(&self.visitor_share, permits(bytes)).await;
+        }
         loop {
             let in_queue = acquire(&self.visitor_share, permits(bytes));
             if let Ok(share) = timeout(BLOCKING_TIME_MAX, in_queue).await {
@@ -388,6 +405,7 @@ impl Budget {
         requester: &Requester,
         client_share: OwnedSemaphorePermit,
         bytes: u64,
+        queueing: Queueing,
     ) -> Reservation {
         let response = ResponseCount { total: self.response_bytes.clone(), bytes: 0 };
         match requester {
@@ -403,7 +421,7 @@ impl Budget {
             }
             Requester::Visitor { connection, .. } => {
                 let share_bytes = bytes.min(self.visitor_share_bytes);
-                let visitor_share = Some(self.visitor_share(share_bytes).await);
+                let visitor_share = Some(self.visitor_share(share_bytes, queueing).await);
                 let memory = acquire(&self.all, permits(bytes)).await;
                 let eviction = self.evict_when_wanted(connection.clone());
                 Reservation {
@@ -481,9 +499,10 @@ impl Drop for ResponseCount {
 }
 
 /// Waits for a place in a queue. `steps` counts how far that queue has moved. The wait ends if the
-/// queue stands still for `queue_timeout`, and after [`TRANSFER_TIMEOUT`] even if it moves.
+/// queue stands still for `queue_timeout`, and after `wait_max` even if it moves.
 async fn while_moving<T>(
     queue_timeout: Duration,
+    wait_max: Duration,
     steps: impl Fn() -> u64,
     waiting: impl Future<Output = T>,
 ) -> Result<T, SchedulerError> {
@@ -494,7 +513,7 @@ async fn while_moving<T>(
         if let Ok(admitted) = timeout(queue_timeout, &mut waiting).await {
             return Ok(admitted);
         }
-        if steps() == steps_before || started.elapsed() >= TRANSFER_TIMEOUT {
+        if steps() == steps_before || started.elapsed() >= wait_max {
             return Err(SchedulerError::Busy { timeout: started.elapsed() });
         }
     }
@@ -630,6 +649,34 @@ mod tests {
         assert!(poll!(&mut waiting).is_pending());
         scheduler.metrics.codec_seconds.observe(1.0);
         assert_eq!(waiting.await, Err(SchedulerError::Busy { timeout: 2 * QUEUE_TIMEOUT }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_in_a_queue_that_moves_has_a_limit() {
+        let steps = AtomicU64::new(0);
+        let moving = || steps.fetch_add(1, Ordering::Relaxed);
+        let wait_max = 3 * QUEUE_TIMEOUT;
+        let result = while_moving(QUEUE_TIMEOUT, wait_max, moving, std::future::pending::<()>());
+        assert_eq!(result.await, Err(SchedulerError::Busy { timeout: wait_max }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_job_keeps_its_place_behind_a_long_one() {
+        let jobs = &scheduler().jobs;
+        let admit = async |host, bytes| {
+            let visitor = visitor_at(host);
+            let client_share = jobs.client_share(&visitor, MIB).await;
+            jobs.wait_for(&visitor, client_share, bytes, Queueing::InOrder).await
+        };
+        let long = admit(1, 10 * MIB).await;
+        let mut large = pin!(admit(2, 96 * MIB));
+        assert!(poll!(&mut large).is_pending());
+        tokio::select! {
+            _ = &mut large => panic!("the large job does not fit"),
+            later = timeout(10 * BLOCKING_TIME_MAX, admit(3, MIB)) => assert!(later.is_err()),
+        }
+        drop(long);
+        large.await;
     }
 
     #[tokio::test]

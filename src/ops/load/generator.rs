@@ -21,7 +21,8 @@ const STACK_BYTES: usize = 512 * 1024;
 /// How long an open loop keeps sending its backlog after its end. Unsent requests then count as
 /// failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that runs may take for a request. That outlasts the wait in its queue.
+/// How long a node that runs may take for a request. That outlasts the wait in a queue that
+/// stands still. A load does not wait for as long as a user would.
 const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// Requests leave a node that is silent for this long. TCP resends a lost connection request after
 /// a second.

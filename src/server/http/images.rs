@@ -131,8 +131,9 @@ fn warning_header(response: &mut Response, warnings: &[Warning]) {
 
 /// Embeds a file in an image and commits its record to the ledger.
 ///
-/// Any node can process the request; only the record goes to the leader. A request may queue for up
-/// to 30 seconds by default. Send `Accept: image/*` to get the raw image, with the metadata in
+/// Any node can process the request; only the record goes to the leader. A request may queue for
+/// minutes while the node serves others, and gets 503 `busy` if the queue stands still for 30
+/// seconds, by default. Send `Accept: image/*` to get the raw image, with the metadata in
 /// headers. A client that accepts only `image/png` gets a PNG. After 503 `no_quorum` the outcome is
 /// unknown: retry with the same `Idempotency-Key`.
 ///

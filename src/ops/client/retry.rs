@@ -11,7 +11,7 @@ use super::error::{ClientError, RetryError};
 /// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Timeout for connecting. On a slow network, [`Servers::with_round_trip`] extends it.
+    /// Timeout for connecting. On a slow network, [`super::Servers::with_round_trip`] extends it.
     pub connect_timeout: Duration,
     /// Timeout for one attempt, including the response body. An attempt with a large upload may
     /// take longer, as long as it makes progress.

@@ -59,13 +59,13 @@ pub(super) enum DrillEnd {
     Stuck {
         /// The number of that fault, from 1.
         iteration: u32,
-        obstacle: Obstacle,
+        cause: StuckCause,
     },
 }
 
 /// Why a drill cannot go on.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
-pub(super) enum Obstacle {
+pub(super) enum StuckCause {
     #[display("the cluster did not stabilise")]
     Unstable,
     #[display("{voter} did not take over as the leader: {cause}")]
@@ -142,8 +142,8 @@ impl<'a> Drill<'a> {
         for (index, &kind) in (1..=self.plan.iterations).zip(self.plan.faults.iter().cycle()) {
             let total = self.plan.iterations;
             (hooks.progress)(&format!("{index} of {total}: injecting a fault"));
-            if let Err(obstacle) = self.lead_with_untested_voter(iterations) {
-                return Ok(self.end_early(index, obstacle));
+            if let Err(cause) = self.lead_with_untested_voter(iterations) {
+                return Ok(self.end_early(index, cause));
             }
             let jitter = Duration::from_millis(rand::random_range(0..JITTER_MS));
             if self.interrupt.graceful.wait(WARM_UP + jitter) {
@@ -151,7 +151,7 @@ impl<'a> Drill<'a> {
             }
             let settled = self.await_leader(self.plan.settle_timeout, &self.interrupt.graceful);
             let Some(status) = settled else {
-                return Ok(self.end_early(index, Obstacle::Unstable));
+                return Ok(self.end_early(index, StuckCause::Unstable));
             };
             let IterationOutcome { report, recovery } = self.failover(kind, &status)?;
             // A second new leader has replaced a healthy one.
@@ -159,7 +159,7 @@ impl<'a> Drill<'a> {
             (hooks.iteration)(index, &report);
             iterations.push(report);
             if recovery != Recovery::Complete {
-                return Ok(self.end_early(index, Obstacle::Unrecovered(recovery)));
+                return Ok(self.end_early(index, StuckCause::Unrecovered(recovery)));
             }
         }
         Ok(DrillEnd::Completed)
@@ -167,7 +167,7 @@ impl<'a> Drill<'a> {
 
     /// Transfers leadership if the leader was also the leader during a fault in `done`, and another
     /// voter never was. Otherwise the two voters with the highest priority would take turns.
-    fn lead_with_untested_voter(&mut self, done: &[IterationReport]) -> Result<(), Obstacle> {
+    fn lead_with_untested_voter(&mut self, done: &[IterationReport]) -> Result<(), StuckCause> {
         let stop = &self.interrupt.graceful;
         let timeout = self.plan.settle_timeout;
         let is_tested = |name: &NodeName| done.iter().any(|it| it.old_leader == name.as_str());
@@ -181,7 +181,7 @@ impl<'a> Drill<'a> {
 
         let request = TransferRequest { to: Some(voter.id.clone()) };
         let mut transfers = 0;
-        let mut cause = Obstacle::Unstable.to_string();
+        let mut cause = StuckCause::Unstable.to_string();
         let taken_over = poll_until(clock::now() + timeout, stop, || {
             if self.await_leader(timeout, stop)?.leader_id == request.to {
                 return Some(());
@@ -194,16 +194,16 @@ impl<'a> Drill<'a> {
         });
         self.poll_statuses();
         self.expected_elections += self.leaders.leaders_after(term).min(transfers);
-        taken_over.ok_or_else(|| Obstacle::NoTransfer { voter: voter.id.clone(), cause })
+        taken_over.ok_or_else(|| StuckCause::NoTransfer { voter: voter.id.clone(), cause })
     }
 
-    /// Returns the end of a drill that has met `obstacle`. Ctrl-C ends each wait, so after it an
+    /// Returns the end of a drill that cannot go on. Ctrl-C ends each wait, so after it an
     /// obstacle says nothing about the cluster.
-    fn end_early(&self, iteration: u32, obstacle: Obstacle) -> DrillEnd {
+    fn end_early(&self, iteration: u32, cause: StuckCause) -> DrillEnd {
         if self.interrupt.graceful.is_triggered() {
             DrillEnd::Interrupted
         } else {
-            DrillEnd::Stuck { iteration, obstacle }
+            DrillEnd::Stuck { iteration, cause }
         }
     }
 }

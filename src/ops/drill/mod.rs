@@ -177,8 +177,8 @@ fn read_ledgers(drill: &Drill<'_>) -> Result<Vec<LedgerDump>> {
 /// Returns the text of [`DrillSummary::unfinished`].
 fn describe_unfinished(end: &DrillEnd, ledger_error: Option<&DrillError>) -> Option<String> {
     let mut reasons = Vec::new();
-    if let DrillEnd::Stuck { iteration, obstacle } = end {
-        reasons.push(format!("iteration {iteration}: {obstacle}"));
+    if let DrillEnd::Stuck { iteration, cause } = end {
+        reasons.push(format!("iteration {iteration}: {cause}"));
     }
     if let Some(error) = ledger_error {
         reasons.push(format!("no record was checked: {error}"));

@@ -112,25 +112,25 @@ pub fn run(
     std::thread::scope(|scope| {
         for index in 0..plan.clients {
             let client = move || match *start.wait() {
-                Start::At(start) => generator.run_client(start),
-                Start::Cancelled => {}
+                StartSignal::At(start) => generator.run_client(start),
+                StartSignal::Cancelled => {}
             };
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             if let Err(cause) = thread.spawn_scoped(scope, client) {
-                start.get_or_init(|| Start::Cancelled);
+                start.get_or_init(|| StartSignal::Cancelled);
                 return Err(LoadError::Threads { started: index, wanted: plan.clients, cause });
             }
         }
         let now = clock::now();
         sink.begin(now);
-        start.get_or_init(|| Start::At(now));
+        start.get_or_init(|| StartSignal::At(now));
         Ok(())
     })
 }
 
 /// The signal for which each client thread waits.
 #[derive(Clone, Copy)]
-enum Start {
+enum StartSignal {
     At(Instant),
     /// Not all threads could be spawned.
     Cancelled,

@@ -30,7 +30,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_platform::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
-use super::restart::{Restart, RestartRequest, reexec_after};
+use super::restart::{RestartMethod, RestartRequest, reexec_after};
 use super::scrub::Scrubber;
 use super::{histories, setup};
 use crate::http::PauseGate;
@@ -77,8 +77,8 @@ enum FaultScope {
 
 /// A fault that stops the process, and so begins only once its response is written.
 enum ProcessFault {
-    Crash(Restart),
-    Term(Restart),
+    Crash(RestartMethod),
+    Term(RestartMethod),
     /// Holds the process of [`start_freezer`].
     Freeze(Child),
 }
@@ -356,9 +356,9 @@ impl AdminExecutor {
         let restart = match request.restart_after_ms {
             // A supervised node leaves the restart to its supervisor.
             Some(ms) if !self.replica.config.settings.supervise => {
-                Restart::InPlace { downtime: Duration::from_millis(ms) }
+                RestartMethod::InPlace { downtime: Duration::from_millis(ms) }
             }
-            Some(_) | None => Restart::External,
+            Some(_) | None => RestartMethod::External,
         };
         let mut process_fault = None;
         let gate = self.replica.links.faults();
@@ -423,10 +423,10 @@ impl AdminExecutor {
 
     async fn begin(&self, fault: ProcessFault) -> io::Result<()> {
         match fault {
-            ProcessFault::Crash(Restart::InPlace { downtime }) => {
+            ProcessFault::Crash(RestartMethod::InPlace { downtime }) => {
                 return Err(reexec_after(downtime));
             }
-            ProcessFault::Crash(Restart::External) => kill_process(getpid(), Signal::KILL)?,
+            ProcessFault::Crash(RestartMethod::External) => kill_process(getpid(), Signal::KILL)?,
             ProcessFault::Term(restart) => {
                 self.restart.get_or_init(|| restart);
                 kill_process(getpid(), Signal::TERM)?;

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use recovery::{missing_files, rejoin};
-use restart::{Restart, RestartRequest};
+use restart::{RestartMethod, RestartRequest};
 use rules::{CorruptionResponse, Redundancy, Teardown};
 use runtimes::Runtimes;
 use security::NodeCredentials;
@@ -124,8 +124,8 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
         .map_err(|error| respond_to_corruption(&config, error))?;
     match restart.get() {
         None => Ok(ExitReason::Stopped),
-        Some(Restart::External) => Ok(ExitReason::Restart),
-        Some(Restart::InPlace { downtime }) => {
+        Some(RestartMethod::External) => Ok(ExitReason::Restart),
+        Some(RestartMethod::InPlace { downtime }) => {
             let cause = restart::reexec_after(*downtime);
             tracing::error!(%cause, "this node cannot restart");
             Ok(ExitReason::Restart)

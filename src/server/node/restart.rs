@@ -19,7 +19,7 @@ use stegcluster_platform::executable;
 
 /// Who starts a node again after an injected fault has stopped it.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Restart {
+pub(super) enum RestartMethod {
     /// Its supervisor, or else the operator.
     External,
     /// The node itself, after this time.
@@ -27,7 +27,7 @@ pub(super) enum Restart {
 }
 
 /// Set if an operator stopped the node for a restart.
-pub(super) type RestartRequest = Arc<OnceLock<Restart>>;
+pub(super) type RestartRequest = Arc<OnceLock<RestartMethod>>;
 
 /// Returns the shell command that starts this node again. It lacks the invitation, which is a
 /// secret until it is used, and which a member does not need.

@@ -36,7 +36,7 @@ pub enum Existing {
 
 /// What to do about one copy.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CopyAction {
     /// An earlier run has made the wanted copy, which has this record.
     Keep(Box<RecordView>),
     Write,
@@ -72,24 +72,24 @@ pub fn overwrites_anything(target: &CopyPath, force: bool) -> bool {
 }
 
 /// Decides whether the `existing` file is kept as the `wanted` copy, is overwritten, or blocks it.
-pub fn judge(existing: Existing, wanted: &WantedCopy, force: bool) -> Verdict {
+pub fn judge(existing: Existing, wanted: &WantedCopy, force: bool) -> CopyAction {
     match existing {
-        Existing::Nothing => Verdict::Write,
+        Existing::Nothing => CopyAction::Write,
         // Not even --force may destroy an image that the user wants marked.
-        Existing::Input => Verdict::Block(Conflict::Input),
-        _ if force => Verdict::Write,
-        Existing::Original => Verdict::Block(Conflict::Original),
-        Existing::Unknown => Verdict::Block(Conflict::Unknown),
+        Existing::Input => CopyAction::Block(Conflict::Input),
+        _ if force => CopyAction::Write,
+        Existing::Original => CopyAction::Block(Conflict::Original),
+        Existing::Unknown => CopyAction::Block(Conflict::Unknown),
         Existing::CopyOfOtherImage(view) => {
             let difference = compare_recipient(&view, wanted).unwrap_or(Difference::Image);
-            Verdict::Block(Conflict::WrongCopy { record: view.record.id, difference })
+            CopyAction::Block(Conflict::WrongCopy { record: view.record.id, difference })
         }
         Existing::CopyOfThisImage(view) => {
             match compare_recipient(&view, wanted).or_else(|| compare_options(&view, wanted)) {
                 Some(difference) => {
-                    Verdict::Block(Conflict::WrongCopy { record: view.record.id, difference })
+                    CopyAction::Block(Conflict::WrongCopy { record: view.record.id, difference })
                 }
-                None => Verdict::Keep(view),
+                None => CopyAction::Keep(view),
             }
         }
     }
@@ -176,14 +176,14 @@ mod tests {
         Box::new(record.into())
     }
 
-    fn judge_for_anna(existing: Existing, metadata: Option<Metadata>, force: bool) -> Verdict {
+    fn judge_for_anna(existing: Existing, metadata: Option<Metadata>, force: bool) -> CopyAction {
         let recipient = &"anna".parse().unwrap();
         let wanted = WantedCopy { recipient, format: CopyFormat::Auto, background: None, metadata };
         judge(existing, &wanted, force)
     }
 
-    fn wrong_copy(difference: Difference) -> Verdict {
-        Verdict::Block(Conflict::WrongCopy { record: "r1".parse().unwrap(), difference })
+    fn wrong_copy(difference: Difference) -> CopyAction {
+        CopyAction::Block(Conflict::WrongCopy { record: "r1".parse().unwrap(), difference })
     }
 
     #[test]
@@ -192,14 +192,14 @@ mod tests {
         let for_bob = copy("bob", Some(DEFAULTS));
         let is_for_bob = || wrong_copy(Difference::Recipient { name: "bob".to_owned() });
         for (existing, verdict) in [
-            (Existing::Nothing, Verdict::Write),
-            (Existing::CopyOfThisImage(for_anna.clone()), Verdict::Keep(for_anna.clone())),
+            (Existing::Nothing, CopyAction::Write),
+            (Existing::CopyOfThisImage(for_anna.clone()), CopyAction::Keep(for_anna.clone())),
             (Existing::CopyOfOtherImage(for_anna), wrong_copy(Difference::Image)),
             (Existing::CopyOfThisImage(for_bob.clone()), is_for_bob()),
             (Existing::CopyOfOtherImage(for_bob), is_for_bob()),
-            (Existing::Input, Verdict::Block(Conflict::Input)),
-            (Existing::Original, Verdict::Block(Conflict::Original)),
-            (Existing::Unknown, Verdict::Block(Conflict::Unknown)),
+            (Existing::Input, CopyAction::Block(Conflict::Input)),
+            (Existing::Original, CopyAction::Block(Conflict::Original)),
+            (Existing::Unknown, CopyAction::Block(Conflict::Unknown)),
         ] {
             assert_eq!(judge_for_anna(existing, None, false), verdict);
         }
@@ -214,9 +214,9 @@ mod tests {
             Existing::Original,
             Existing::Unknown,
         ] {
-            assert_eq!(judge_for_anna(existing, None, true), Verdict::Write);
+            assert_eq!(judge_for_anna(existing, None, true), CopyAction::Write);
         }
-        assert_eq!(judge_for_anna(Existing::Input, None, true), Verdict::Block(Conflict::Input));
+        assert_eq!(judge_for_anna(Existing::Input, None, true), CopyAction::Block(Conflict::Input));
 
         let target =
             |is_input| CopyPath { path: "a.jpg".into(), media_type: "image/jpeg", is_input };
@@ -240,7 +240,7 @@ mod tests {
         ] {
             let view = copy("anna", recorded);
             let verdict = judge_for_anna(Existing::CopyOfThisImage(view.clone()), metadata, false);
-            assert_eq!(verdict, difference.map_or(Verdict::Keep(view), wrong_copy));
+            assert_eq!(verdict, difference.map_or(CopyAction::Keep(view), wrong_copy));
         }
     }
 }

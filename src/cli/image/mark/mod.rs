@@ -34,7 +34,7 @@ use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
 
-use self::existing::{Conflict, Existing, Verdict, WantedCopy};
+use self::existing::{Conflict, CopyAction, Existing, WantedCopy};
 use self::manifest::Manifest;
 use self::plan::{CopyPath, Delivery, ImageContent, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
@@ -388,16 +388,16 @@ impl Marker<'_> {
     ) -> Result<CopyOutcome> {
         let MarkArgs { format, background, metadata, force, .. } = *self.args;
         let wanted = WantedCopy { recipient: to, format, background, metadata };
-        let verdict = if existing::overwrites_anything(target, force) {
-            Verdict::Write
+        let action = if existing::overwrites_anything(target, force) {
+            CopyAction::Write
         } else {
             existing::judge(self.inspect(source, target)?, &wanted, force)
         };
-        match verdict {
-            Verdict::Keep(view) => Ok(CopyOutcome::Kept(view)),
-            Verdict::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
+        match action {
+            CopyAction::Keep(view) => Ok(CopyOutcome::Kept(view)),
+            CopyAction::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
             // Open the file first, so that the ledger records no copy that cannot be written.
-            Verdict::Write => match Destination::open(&target.path, force) {
+            CopyAction::Write => match Destination::open(&target.path, force) {
                 Ok(destination) => self.write_copy(source, to, target, &destination),
                 Err(error) => Ok(CopyOutcome::Unwritable(error)),
             },

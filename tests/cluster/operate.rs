@@ -57,12 +57,20 @@ fn assert_traces(machines: &Machines, machine: &str, recipient: &str) {
 /// A new section with commands needs a test.
 #[test]
 fn every_block_is_run() {
-    let here = ["Back up and restore", "Erase a name", "Tokens", "HTTPS", "The majority is lost"];
-    let in_release =
-        ["Debian package", "Container", "Kubernetes", "Upgrade", "Upgrade the package"];
+    let here = [
+        "Back up and restore",
+        "Erase a name",
+        "Tokens",
+        "HTTPS",
+        "The majority is lost",
+        "Upgrade",
+    ];
+    let in_packaging = ["Debian package", "Container", "Kubernetes", "Upgrade the package"];
     let count = |text: &str| blocks(text).iter().filter(|it| it.language == "sh").count();
-    let tested = here.iter().chain(&in_release).map(|title| count(section(OPERATE, title)));
-    assert_eq!(tested.sum::<usize>(), count(OPERATE));
+    let tested = here.map(|title| count(section(OPERATE, title)));
+    // `run_documented` runs only the first block of a section.
+    assert_eq!(in_packaging.map(|title| count(section(OPERATE, title))), [1; 4]);
+    assert_eq!(tested.iter().sum::<usize>() + in_packaging.len(), count(OPERATE));
 }
 
 #[test]

@@ -992,7 +992,7 @@ test("the six exercises of the lesson keep their promises", async (context) => {
     await press(page, `Isolate ${leader}`, UNTIL_RESTORED);
     await until("two leaders", async () => (await page.locator("#nodes .pill.leader").count()) === 2);
     await until("an uncommitted entry", async () => /not committed/.test((await entries(leader)).at(-1)));
-    await textIs(page, "#writes li", new RegExp(`to ${leader}: unknown.*no_quorum.*did not find it`));
+    await textIs(page, "#writes li", new RegExp(`to ${leader}: unknown.*no_quorum.*did not find the write`));
     await page.getByRole("button", { name: `Restore ${leader}` }).click();
     leader = await healthyLeader(page);
     await equalLogs();

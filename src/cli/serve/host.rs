@@ -14,7 +14,8 @@ const OTHER_FILES: usize = 512 + 128;
 const OPEN_FILES_MIN: u64 = (CLIENT_CONNECTIONS_MAX + PEER_CONNECTIONS_MAX + OTHER_FILES) as u64;
 
 /// Protects this process's memory and files, and raises its limit of open files. Logs a warning for
-/// each of these that fails, and if the image decoders lack their sandbox. Waits for a child process.
+/// each of these that fails, and if the image decoders lack their sandbox. To find that out, it
+/// starts one decoder process, and waits for it.
 pub(super) fn prepare() {
     process::disable_core_dumps();
     process::restrict_huge_pages();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
+use stegcluster_config::resolve::{self, Layers};
 use stegcluster_config::{Layer, Settings, Source, datadir, local_node, settings};
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::observe::log::{self, LogFilter};
@@ -138,7 +138,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     }
     resolved.check_start()?;
     let config = &resolved.config;
-    // A supervisor has the admin token in its memory too. It leaves the warnings to its node.
+    // This call is for a supervisor, which has the admin token in its memory too. The log is not on
+    // yet, so a failure is silent. A node repeats the call in `host::prepare`, and logs a failure.
     process::disable_core_dumps();
     let colour = console::colors_enabled_stderr();
     let additions = log_additions(&resolved.values);
@@ -156,7 +157,11 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         tracing::warn!("{warning}");
     }
     host::prepare();
-    prepare_data_dir(&resolved)?;
+    datadir::reject_other_user(&config.data_dir, config.settings.secret_file.as_deref())
+        .map_err(|error| ServeError::from(NodeError::from(error)))?;
+    for flag in resolved.kept_flags() {
+        tracing::info!("keeping {flag} from the last start");
+    }
     resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
         local_node::announce(&resolved.config);
@@ -191,19 +196,6 @@ fn log_additions(settings: &Layer) -> String {
         return String::new();
     }
     std::env::var(log::ADDITIONS_VARIABLE).unwrap_or_default()
-}
-
-/// Checks that the node may use its data directory, and says what it takes over from earlier
-/// starts.
-fn prepare_data_dir(resolved: &ResolvedConfig) -> Result<(), ServeError> {
-    let config = &resolved.config;
-    let dir = &config.data_dir;
-    let secret_file = config.settings.secret_file.as_deref();
-    datadir::reject_other_user(dir, secret_file).map_err(NodeError::from)?;
-    for flag in resolved.kept_flags() {
-        tracing::info!("keeping {flag} from the last start");
-    }
-    Ok(())
 }
 
 /// Returns the environment variables, converted lossily so that errors can show invalid UTF-8.

@@ -15,7 +15,9 @@ use tokio::sync::watch;
 /// The status expires this long after its last refresh. A refresh does not use the network.
 pub const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-/// A stopping process is killed if its Raft runtime does nothing for this long.
+/// A stopping process is killed if its Raft runtime does nothing for this long. The last step of a
+/// stop, the shutdown of Raft itself, counts as such a time. If that hangs, either this limit or its
+/// own timeout ends the process.
 const STOP_STALL_MAX: Duration = Duration::from_secs(5);
 /// A stopping process is killed after this long in any case. systemd waits for 30 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);

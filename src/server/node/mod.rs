@@ -212,7 +212,7 @@ fn tear_down(teardown: Teardown, runtimes: Runtimes, store: Option<Arc<dyn Store
             runtimes.stop();
             drop(runtimes);
             if let Some(store) = store {
-                close(&store);
+                close(store);
             }
         }
         Teardown::Abandon | Teardown::AbandonAndKill => {
@@ -246,17 +246,18 @@ fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
     }
 }
 
-/// Waits until the caller holds the last reference to the database. Otherwise another thread could
+/// Closes the database, once all other references to it are gone. Otherwise another thread could
 /// close it during process exit, when RocksDB's globals are already destroyed, causing an abort.
-fn close(store: &Arc<dyn Store>) {
+fn close(store: Arc<dyn Store>) {
     let deadline = clock::now() + CLOSE_TIMEOUT;
-    while Arc::strong_count(store) > 1 {
+    while Arc::strong_count(&store) > 1 {
         if clock::now() >= deadline {
             tracing::warn!("the database is still in use: exiting without closing it");
             return;
         }
         rt::sleep_blocking(CLOSE_POLL);
     }
+    drop(store);
 }
 
 fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
@@ -380,6 +381,8 @@ impl Node {
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
         admin::mount(&mut routes, &replica, &operator);
+        let own_status = publisher.clone();
+        replica.mount(&mut routes, move || own_status.own_status());
         publisher.mount(&mut routes);
         replica.rt.spawn_until_stop("status", publisher.clone().publish());
 
@@ -388,32 +391,34 @@ impl Node {
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
-        let (port, listen_error) =
-            self.serve_ports(routes, operator, &publisher, stats, pause, config);
+        let listen_error = self.serve_ports(routes, operator, &publisher, stats, pause, config);
+
+        // The node now runs, until it is stopped or fails.
         let result = tokio::select! {
             result = missing_files::run_replica(&replica, stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
         };
-        if !result.as_ref().is_err_and(NodeError::is_disk) {
-            replica.transfer_leadership("this node stops").await;
-            tracing::info!("stopping");
-            port.cancel();
-            // Stop Raft last, because unfinished client requests must still be forwarded to the new
-            // leader.
-            if tokio::time::timeout(CLIENT_STOP_TIMEOUT, clients.stop()).await.is_err() {
-                tracing::warn!("some requests did not finish in time");
-            }
-            // Stop Raft's callers before Raft, which logs each late call as an error. Ignore a
-            // timeout: a write without a quorum ends only when Raft does.
-            let _ = tokio::time::timeout(RAFT_CALLERS_TIMEOUT, replica.rt.stop()).await;
-            return replica.shutdown().await.and(result);
+        if result.as_ref().is_err_and(NodeError::is_disk) {
+            // An orderly stop would need the disk.
+            publisher.send_last_status().await;
+            return result;
         }
-        publisher.send_last_status().await;
-        result
+
+        replica.transfer_leadership("this node stops").await;
+        tracing::info!("stopping");
+        // This also closes the client port. Stop Raft last, because unfinished client requests must
+        // still be forwarded to the new leader.
+        if tokio::time::timeout(CLIENT_STOP_TIMEOUT, clients.stop()).await.is_err() {
+            tracing::warn!("some requests did not finish in time");
+        }
+        // Stop Raft's callers before Raft, which logs each late call as an error. Ignore a timeout:
+        // a write without a quorum ends only when Raft does.
+        let _ = tokio::time::timeout(RAFT_CALLERS_TIMEOUT, replica.rt.stop()).await;
+        replica.shutdown().await.and(result)
     }
 
-    /// Starts serving both ports. Cancelling the returned token closes the client port. The
-    /// receiver gets the error if the client port could not be opened.
+    /// Starts serving both ports. The returned receiver gets the error if the client port could not
+    /// be opened.
     fn serve_ports(
         self,
         mut routes: Routes,
@@ -422,7 +427,7 @@ impl Node {
         stats: RequestStats,
         pause: PauseGate,
         config: &ServeConfig,
-    ) -> (CancellationToken, oneshot::Receiver<ListenError>) {
+    ) -> oneshot::Receiver<ListenError> {
         let (status, status_reads) = publisher.subscribe();
         let mut views = self.replica.views.subscribe();
         let histories = histories::start(&mut routes, &self.replica);
@@ -484,10 +489,10 @@ impl Node {
         if access.requires_tokens() {
             client_rt.spawn_until_stop("tokens", reload_tokens(access.clone(), client_rt.clone()));
         }
+        // The client port is bound already. It begins to accept connections a moment later.
         log_start(config, service.scheme(), &access);
         let (failed, listen_error) = oneshot::channel();
         let port = self.client_port;
-        let stopped = stop.clone();
         let exposure = Exposure::of(config);
         let security = PortSecurity::Clients(self.credentials.tls);
         client_rt.spawn("client port", async move {
@@ -499,13 +504,13 @@ impl Node {
                 Ok(listener) => {
                     let factory = crate::http::make_service(service, pause, access, exposure);
                     let gate = FaultGate::default();
-                    net::serve::serve(listener, &gate, security, clients, stopped, factory).await;
+                    net::serve::serve(listener, &gate, security, clients, stop, factory).await;
                 }
                 // Sending fails if the node is already stopping.
                 Err(error) => drop(failed.send(error)),
             }
         });
-        (stop, listen_error)
+        listen_error
     }
 }
 

@@ -109,11 +109,8 @@ impl StatusPublisher {
         (self.published.subscribe(), self.replica.statuses.readers.clone())
     }
 
-    /// Adds the replica's routes, and those that serve this node's status and receive a peer's
-    /// final status.
+    /// Adds the routes that serve this node's status, and that receive a peer's final status.
     pub fn mount(&self, routes: &mut Routes) {
-        let publisher = self.clone();
-        self.replica.mount(routes, move || publisher.own_status());
         let publisher = self.clone();
         routes.json(STATUS, Access::Joiners, move |envelope, (): ()| {
             publisher.replica.statuses.record_request(&envelope.from);

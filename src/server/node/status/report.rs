@@ -72,7 +72,7 @@ impl StatusPublisher {
         if self.pause.is_paused() || is_isolated { NodeMode::Faulted } else { state.mode() }
     }
 
-    pub(super) fn own_status(&self) -> NodeStatus {
+    pub(in crate::node) fn own_status(&self) -> NodeStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         let consensus = self.replica.consensus.get();
         let config = &self.replica.config;

@@ -108,6 +108,7 @@ impl Service {
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, response_form, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
+        // This also catches up with the leader. The stale reads below rely on that.
         let key = self.active_watermark_key().await?;
         let upload = Arc::new(self.inspect(image).await?);
         let pixel_digest = self.pixel_digest(&upload).await?;
@@ -372,6 +373,7 @@ impl WatermarkInput {
             height: host.height,
             signal: Some(host.signal()),
             options: Some(self.options),
+            // `Service::mark` fills in these two.
             pixel_digest: None,
             parents: Vec::new(),
             thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),

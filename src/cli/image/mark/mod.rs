@@ -396,7 +396,7 @@ impl Marker<'_> {
         match action {
             CopyAction::Keep(view) => Ok(CopyOutcome::Kept(view)),
             CopyAction::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
-            // Open the file first, so that the ledger records no copy that cannot be written.
+            // Check first that the file can be written, or the ledger would record a useless copy.
             CopyAction::Write => match Destination::open(&target.path, force) {
                 Ok(destination) => self.write_copy(source, to, target, &destination),
                 Err(error) => Ok(CopyOutcome::Unwritable(error)),
@@ -421,16 +421,19 @@ impl Marker<'_> {
 
     /// Returns the record of the file with this digest, if it is a watermarked copy.
     fn record_of_copy(&self, sha256: Digest) -> Result<Option<RecordView>> {
-        // Among several nodes, this one may not have the records of another yet.
-        let is_alone = self.client.servers().len() == 1;
-        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
+        // One server has the records of the copies that it has made, and a stale read of them needs no
+        // quorum. Of several servers, another one may have made the copy. If a stale read misses a
+        // record, the file counts as unknown, and is neither kept nor overwritten.
+        let has_one_server = self.client.servers().len() == 1;
+        let consistency =
+            if has_one_server { Consistency::Stale } else { Consistency::Linearizable };
         let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
         let page = self.client.records(&filter, None, RECORDS_PAGE, consistency)?.value;
         let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
         Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
     }
 
-    /// Requests a copy, and writes it to `destination`, which is the opened `target`.
+    /// Requests a copy, and writes it to `destination`, which stands for `target`.
     fn write_copy(
         &self,
         source: &Source,
@@ -447,17 +450,18 @@ impl Marker<'_> {
         let title = title.as_ref();
         let request =
             MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
-        let send = || source.session.mark(&clock::uuid_v7().into(), &request);
-        // If a response is lost, the request is repeated on another node. A node of another version
-        // may be unable to make the same bytes, so the copy then needs a new record.
-        let response = match send() {
+        let send_with_new_id = || source.session.mark(&clock::uuid_v7().into(), &request);
+        // After a lost response, the client repeats the request on another node, with the same id. A
+        // node of another version may be unable to make the same bytes. It then reports a conflict,
+        // and the copy needs a new record.
+        let response = match send_with_new_id() {
             Err(error)
                 if matches!(
                     error.last,
                     ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. }
                 ) =>
             {
-                send()
+                send_with_new_id()
             }
             response => response,
         };

@@ -138,6 +138,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     let mut code = match report.verdict {
         Verdict::Unsafe => exit::FAILED,
         Verdict::RequestsFailed | Verdict::Unfinished => exit::NEGATIVE,
+        // After Ctrl-C, `Command::run` replaces this code with 130.
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
     if code != exit::OK {

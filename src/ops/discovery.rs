@@ -196,10 +196,13 @@ impl SeedServers {
             sleep_blocking(STARTUP_POLL);
             cluster = self.discover(STARTUP_TIMEOUT);
         }
-        // Tolerate a rejected status request: the command's own requests may still be allowed.
-        if !cluster.is_reachable() || !cluster.nodes.is_empty() {
-            cluster.status()?;
+        let is_only_rejected = cluster.is_reachable() && cluster.nodes.is_empty();
+        if is_only_rejected {
+            // The command's own requests may be allowed, although that for the status is not.
+            return Ok(cluster);
         }
+        // This fails if no node responds, or if the nodes belong to different clusters.
+        cluster.status()?;
         Ok(cluster)
     }
 
@@ -565,13 +568,13 @@ impl Cluster {
             return servers.clone();
         }
         let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-        servers.filter(|server| !client.is_denied_records(server, STATUS_TIMEOUT))
+        servers.filter_or_all(|server| !client.is_denied_records(server, STATUS_TIMEOUT))
     }
 
     /// Returns the trusted servers for records, `mark` and `trace`.
     pub fn ledger_servers(&self) -> Result<Servers, DiscoveryError> {
         let trusted = self.trusted()?;
-        let seeds = trusted.filter(|server| self.seeds.iter().contains(server));
+        let seeds = trusted.filter_or_all(|server| self.seeds.iter().contains(server));
         Ok(self.or_named(self.readable(&trusted), seeds))
     }
 
@@ -579,7 +582,7 @@ impl Cluster {
     pub fn prefer_quorum(&self, servers: &Servers) -> Servers {
         let has_quorum =
             |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
-        self.or_named(servers.filter(has_quorum), servers.clone())
+        self.or_named(servers.filter_or_all(has_quorum), servers.clone())
     }
 
     /// Returns the `suitable` servers. But a user who has named only unsuitable ones means them,
@@ -772,7 +775,7 @@ impl Cluster {
             self.trusted().map_err(|_| DiscoveryError::NoAdminToken)?;
         }
         let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
-        let servers = self.members().filter(|it| self.is_source(it) || is_relay(it));
+        let servers = self.members().filter_or_all(|it| self.is_source(it) || is_relay(it));
         Ok(self.with_own_roots(self.readable(&servers)).with_relays(relays))
     }
 
@@ -837,7 +840,7 @@ impl Cluster {
         on_slow_request: SlowRequestHook,
     ) -> Result<Self, DiscoveryError> {
         self.require_all_members()?;
-        let sources = self.members().filter(|server| self.is_source(server));
+        let sources = self.members().filter_or_all(|server| self.is_source(server));
         quorum::require(&self.readable(&sources), &StopSignal::new(), on_slow_request)?;
         let started = clock::now();
         loop {

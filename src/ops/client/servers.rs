@@ -234,7 +234,7 @@ impl Servers {
     }
 
     /// Returns the servers that match `predicate`, or all servers if none matches.
-    pub fn filter(&self, mut predicate: impl FnMut(&Server) -> bool) -> Self {
+    pub fn filter_or_all(&self, mut predicate: impl FnMut(&Server) -> bool) -> Self {
         let list = self.iter().filter(|server| predicate(server)).cloned().collect_vec();
         if list.is_empty() { self.clone() } else { Self { list, ..self.clone() } }
     }

@@ -38,6 +38,15 @@ struct Victim {
     term: u64,
 }
 
+/// What the drill has seen of one failover.
+struct Course {
+    /// When the drill asked for the fault.
+    requested: Instant,
+    /// The first status that has shown a new leader.
+    successor: Option<ClusterStatus>,
+    recovery: Recovery,
+}
+
 /// How the leader returns after a fault.
 #[derive(Clone, Copy)]
 enum Comeback {
@@ -57,53 +66,19 @@ impl Drill<'_> {
     ) -> Result<IterationOutcome> {
         let victim = self.leader(status)?;
         let counts_before = self.history.counts();
-        let client = &self.client;
-        // A single-node cluster has no survivors. `filter` then falls back to the failed node,
-        // which is re-elected after its restart.
-        let survivors = client.servers().filter(|server| *server != victim.server);
-        let stop = &self.interrupt.forced;
-        let isolated = if kind == FaultKind::Isolate { Some(&victim.server) } else { None };
-        let probe =
-            WriteProbe { client, history: self.history, servers: &survivors, isolated, stop };
+        // A single-node cluster has no survivors. The failed node then stands in for them, because it
+        // is re-elected after its restart.
+        let survivors = self.client.servers().filter_or_all(|server| *server != victim.server);
+        let probe = WriteProbe {
+            client: &self.client,
+            history: self.history,
+            servers: &survivors,
+            isolated: if kind == FaultKind::Isolate { Some(&victim.server) } else { None },
+            stop: &self.interrupt.forced,
+        };
         let acks = Acks::default();
-        let mut requested = clock::now();
-        let mut successor = None;
-        let recovery = probe.during(&acks, || -> Result<Recovery> {
-            requested = clock::now();
-            self.inject(kind, &victim).map_err(DrillError::Fault)?;
-            let deadline = clock::now() + self.plan.failover_timeout;
-            successor = self.await_successor(&victim, &survivors, deadline);
-            let has_resumed = successor.is_some() && acks.await_next(deadline, stop);
-            if has_resumed {
-                self.await_load();
-            }
-            if kind == FaultKind::Isolate {
-                // A new client works even after a second Ctrl-C.
-                let client = Client::new(
-                    client.servers().clone(),
-                    RetryPolicy::default(),
-                    StopSignal::new(),
-                );
-                client.restore(&victim.name, &victim.server).map_err(DrillError::Fault)?;
-            }
-            let Some(ClusterStatus { term, .. }) = successor else { return Ok(Recovery::NoLeader) };
-            let comeback = match kind {
-                FaultKind::Crash | FaultKind::Term => Comeback::NewProcess { after: requested },
-                FaultKind::Freeze | FaultKind::Isolate | FaultKind::Transfer => {
-                    Comeback::SameProcess
-                }
-            };
-            // The probe goes on, because the old leader's return may pause the writes too.
-            Ok(if !has_resumed {
-                Recovery::NoWrite
-            } else if !self.await_return(&victim.server, term, comeback) {
-                Recovery::NoReturn
-            } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
-                Recovery::Complete
-            } else {
-                Recovery::NoWrite
-            })
-        })?;
+        let Course { requested, successor, recovery } =
+            probe.during(&acks, || self.inject_and_follow(kind, &victim, &survivors, &acks))?;
 
         let counts = self.history.counts();
         let timeline = self.await_timeline(victim.term, &acks, recovery);
@@ -122,6 +97,51 @@ impl Drill<'_> {
             unknown: counts.unknown - counts_before.unknown,
         };
         Ok(IterationOutcome { report, recovery })
+    }
+
+    /// Injects the fault, and follows the cluster until it has recovered, or until a step times out.
+    /// Meanwhile the probe adds its successful writes to `acks`.
+    fn inject_and_follow(
+        &self,
+        kind: FaultKind,
+        victim: &Victim,
+        survivors: &Servers,
+        acks: &Acks,
+    ) -> Result<Course> {
+        let stop = &self.interrupt.forced;
+        let requested = clock::now();
+        self.inject(kind, victim).map_err(DrillError::Fault)?;
+        let deadline = clock::now() + self.plan.failover_timeout;
+        let successor = self.await_successor(victim, survivors, deadline);
+        let has_resumed = successor.is_some() && acks.await_next(deadline, stop);
+        if has_resumed {
+            self.await_load();
+        }
+        // An isolation must end whether the failover has succeeded or not.
+        if kind == FaultKind::Isolate {
+            // A new client works even after a second Ctrl-C.
+            let servers = self.client.servers().clone();
+            let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
+            client.restore(&victim.name, &victim.server).map_err(DrillError::Fault)?;
+        }
+        let Some(ClusterStatus { term, .. }) = successor else {
+            return Ok(Course { requested, successor, recovery: Recovery::NoLeader });
+        };
+        let comeback = match kind {
+            FaultKind::Crash | FaultKind::Term => Comeback::NewProcess { after: requested },
+            FaultKind::Freeze | FaultKind::Isolate | FaultKind::Transfer => Comeback::SameProcess,
+        };
+        // The probe goes on, because the old leader's return may pause the writes too.
+        let recovery = if !has_resumed {
+            Recovery::NoWrite
+        } else if !self.await_return(&victim.server, term, comeback) {
+            Recovery::NoReturn
+        } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
+            Recovery::Complete
+        } else {
+            Recovery::NoWrite
+        };
+        Ok(Course { requested, successor, recovery })
     }
 
     /// Returns the leader that `status` shows. Finds its server by name, because addresses have

@@ -60,7 +60,8 @@ pub enum OpResult {
     #[serde(rename = "no_record")]
     NoRecord,
     /// A successful read.
-    Found {
+    #[serde(rename = "found")]
+    Read {
         /// The record's `stego_sha256`, or `None` if the record does not exist.
         digest: Option<Digest>,
     },
@@ -119,7 +120,7 @@ pub(super) fn commonest_failure(operations: &[Operation]) -> Option<String> {
     let load = operations.iter().filter(|operation| operation.role == ClientRole::Load);
     let causes = load.filter_map(|operation| match &operation.result {
         OpResult::Failed { cause } | OpResult::Unknown { cause } => Some(cause),
-        OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => None,
+        OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Read { .. } => None,
     });
     let (_, cause) = causes.sorted().dedup_with_count().max()?;
     Some(cause.clone())
@@ -135,7 +136,7 @@ pub(super) fn time_buckets(operations: &[Operation], has_load: bool) -> Vec<Time
     for op in operations.iter().filter(|op| op.role == role) {
         series.advance(op.completed);
         match op.result {
-            OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => {
+            OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Read { .. } => {
                 series.success(op.completed - op.invoked)
             }
             OpResult::Failed { .. } | OpResult::Unknown { .. } => series.failure(),
@@ -243,7 +244,7 @@ pub fn acked(operations: &[Operation]) -> Vec<AckedWrite> {
     let acked = |op: &Operation| match op.result {
         OpResult::Ok { digest } => Some(AckedWrite { id: op.id.clone(), digest }),
         OpResult::NoRecord
-        | OpResult::Found { .. }
+        | OpResult::Read { .. }
         | OpResult::Failed { .. }
         | OpResult::Unknown { .. } => None,
     };

@@ -111,7 +111,8 @@ impl<'a> Drill<'a> {
         self.leaders.leaders_after(first_term).saturating_sub(self.expected_elections)
     }
 
-    /// Returns each node's status in server order, or `None` for an unresponsive node.
+    /// Returns each node's status in server order, or `None` for an unresponsive node. Adds the
+    /// leaders that they show to `self.leaders`.
     pub fn poll_statuses(&self) -> Vec<Option<ClusterStatus>> {
         self.poll_statuses_within(STATUS_TIMEOUT)
     }
@@ -154,7 +155,7 @@ impl<'a> Drill<'a> {
                 return Ok(self.end_early(index, StuckCause::Unstable));
             };
             let IterationOutcome { report, recovery } = self.failover(kind, &status)?;
-            // A second new leader has replaced a healthy one.
+            // A fault explains at most one election. Any further one has replaced a healthy leader.
             self.expected_elections += self.leaders.leaders_after(status.term).min(1);
             (hooks.iteration)(index, &report);
             iterations.push(report);
@@ -192,6 +193,7 @@ impl<'a> Drill<'a> {
             }
             None
         });
+        // Record the newest leader, so that the next line counts it.
         self.poll_statuses();
         self.expected_elections += self.leaders.leaders_after(term).min(transfers);
         taken_over.ok_or_else(|| StuckCause::NoTransfer { voter: voter.id.clone(), cause })

@@ -50,9 +50,9 @@ pub fn check(operations: &[Operation]) -> LinearizabilityCheck {
     }
     let mut result = LinearizabilityCheck::default();
     for (id, operations) in by_id {
-        let is_read = |op: &&&Operation| matches!(op.result, OpResult::Found { .. });
+        let is_read = |op: &&&Operation| matches!(op.result, OpResult::Read { .. });
         let is_determinate =
-            |op: &&&Operation| matches!(op.result, OpResult::Ok { .. } | OpResult::Found { .. });
+            |op: &&&Operation| matches!(op.result, OpResult::Ok { .. } | OpResult::Read { .. });
         result.reads += operations.iter().filter(is_read).count() as u64;
         result.checked += operations.iter().filter(is_determinate).count() as u64;
         if !is_linearizable(&operations) {
@@ -80,11 +80,11 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
                 first_write = first_write.min(op.invoked);
                 visible_by = visible_by.min(op.completed);
             }
-            OpResult::Found { digest: Some(digest) } => {
+            OpResult::Read { digest: Some(digest) } => {
                 digests.push(digest);
                 visible_by = visible_by.min(op.completed);
             }
-            OpResult::Found { digest: None } => last_miss = last_miss.max(op.invoked),
+            OpResult::Read { digest: None } => last_miss = last_miss.max(op.invoked),
             OpResult::NoRecord | OpResult::Unknown { .. } => {
                 first_write = first_write.min(op.invoked)
             }
@@ -103,8 +103,8 @@ fn counterexample(id: &RecordId, operations: &[&Operation]) -> String {
         let outcome = match &op.result {
             OpResult::NoRecord => "embedded without a record",
             OpResult::Ok { .. } => "written",
-            OpResult::Found { digest: Some(_) } => "read",
-            OpResult::Found { digest: None } => "read as missing",
+            OpResult::Read { digest: Some(_) } => "read",
+            OpResult::Read { digest: None } => "read as missing",
             OpResult::Failed { .. } if op.kind == OpKind::Read => "read failed",
             OpResult::Failed { .. } => "write failed",
             OpResult::Unknown { .. } => "write of unknown outcome",
@@ -126,7 +126,7 @@ mod tests {
     /// Returns an operation on record `a`. The times are in milliseconds.
     fn operation(invoked: u64, completed: u64, result: OpResult) -> Operation {
         let kind =
-            if matches!(result, OpResult::Found { .. }) { OpKind::Read } else { OpKind::Commit };
+            if matches!(result, OpResult::Read { .. }) { OpKind::Read } else { OpKind::Commit };
         Operation {
             role: ClientRole::Load,
             server: Some(0),
@@ -148,11 +148,11 @@ mod tests {
     }
 
     fn found(invoked: u64, completed: u64) -> Operation {
-        operation(invoked, completed, OpResult::Found { digest: Some(digest()) })
+        operation(invoked, completed, OpResult::Read { digest: Some(digest()) })
     }
 
     fn missing(invoked: u64, completed: u64) -> Operation {
-        operation(invoked, completed, OpResult::Found { digest: None })
+        operation(invoked, completed, OpResult::Read { digest: None })
     }
 
     fn unknown(invoked: u64, completed: u64) -> Operation {
@@ -183,7 +183,7 @@ mod tests {
         );
         assert!(result.examples[0].contains("read as missing at #1 (25.0 to 30.0 ms)"));
         assert!(result.examples[0].contains("read failed at #1 (1.0 to 2.0 ms)"));
-        let other = operation(25, 30, OpResult::Found { digest: Some(Digest::sha256(b"b")) });
+        let other = operation(25, 30, OpResult::Read { digest: Some(Digest::sha256(b"b")) });
         assert_eq!(check(&[put(10, 20), other]).violations, 1, "another digest");
     }
 

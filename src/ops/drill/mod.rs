@@ -67,7 +67,7 @@ pub struct DrillRun {
     pub report: DrillReport,
     /// The operations of all clients, in completion order.
     pub operations: Vec<Operation>,
-    /// Every node's final ledger. Empty if a node failed to rejoin.
+    /// Every node's final ledger. Empty if one of them could not be read.
     pub ledgers: Vec<LedgerDump>,
 }
 
@@ -103,6 +103,7 @@ pub fn run(
     let operations = history.operations();
     let records = match &ledgers {
         Ok(ledgers) => ledger_check::check(&history::acked(&operations), ledgers),
+        // Nothing counts as checked, and `unfinished` below makes the drill fail.
         Err(_) => LedgerCheck::default(),
     };
     let summary = DrillSummary {

@@ -52,8 +52,8 @@ impl Workload<'_> {
             let invoked = self.history.since_start(clock::now());
             let result = match self.client.record_from(self.client.servers().nth(server_index), &id)
             {
-                Ok(view) => OpResult::Found { digest: Some(view.record.stego_sha256) },
-                Err(ClientError::Rejected { status: 404, .. }) => OpResult::Found { digest: None },
+                Ok(view) => OpResult::Read { digest: Some(view.record.stego_sha256) },
+                Err(ClientError::Rejected { status: 404, .. }) => OpResult::Read { digest: None },
                 Err(error) => OpResult::Failed { cause: error.to_string() },
             };
             self.history.push(Operation {

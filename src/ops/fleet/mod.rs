@@ -418,17 +418,18 @@ fn free_ports(count: usize) -> io::Result<Vec<u16>> {
 }
 
 /// Returns true if every node responds, is a healthy member and follows the same leader in the same
-/// term.
+/// term. The cluster itself must be healthy too, unless it has members that are not in `statuses`.
 pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
     let mut responses = statuses.iter().flatten();
     let Some(first) = responses.next() else { return false };
     let same = |status: &ClusterStatus| {
+        let has_unwatched_members = status.nodes.len() > statuses.len();
         status.leader_id.is_some()
             && status.leader_id == first.leader_id
             && status.term == first.term
             && status.cluster_uuid == first.cluster_uuid
             && status.quorum
-            && (status.healthy || status.nodes.len() > statuses.len())
+            && (status.healthy || has_unwatched_members)
     };
     let has_joined = |node: &&NodeStatus| node.voter || (node.raft_id.is_some() && first.healthy);
     let members = first.nodes.iter().filter(has_joined).filter(|node| node.healthy).count();

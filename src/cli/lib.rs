@@ -50,11 +50,13 @@ use self::output::destination;
 /// `serve` runs a node, alone or as a member of a cluster of three or five. Each member stores the
 /// ledger: the database that records who got which copy. The members use the Raft algorithm to
 /// elect a leader, and to agree on each new record. For this they need a quorum: more than half of
-/// the voting nodes must run and reach each other, such as two of three. Without a quorum, the
-/// cluster cannot store new records.
-///
+/// the voting nodes must run and reach each other, such as two of three. In a cluster of up to five
+/// nodes, every node votes. Without a quorum, the cluster cannot store new records.
 /// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or
 /// after its name.
+///
+/// Some messages refer to the pages docs/operate.md and SECURITY.md. They are in the source
+/// repository, and the Debian package installs them in /usr/share/doc/stegcluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",

@@ -48,7 +48,7 @@ pub(super) struct NodeSettings {
     pub raft_listen: Option<String>,
     /// All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...
     ///
-    /// With --peers, you may leave this node itself out of the list. PORT defaults to 8081, and
+    /// The list given with --peers need not include this node itself. PORT defaults to 8081, and
     /// RAFT_PORT to PORT minus 3080.
     #[arg(long = "peers", env = "STEGCLUSTER_PEERS", value_name = "LIST", action = ArgAction::Append)]
     pub nodes: Option<NodeList>,
@@ -122,8 +122,9 @@ pub struct Settings {
     /// Let anyone who reaches the client port read records, mark and trace. By default, only
     /// clients on the node's own machine may do that
     ///
-    /// Admin commands then work from any machine too, but still need the node's admin token. This
-    /// flag is for nodes that run without --tokens.
+    /// This flag is for nodes that run without --tokens. With it, admin commands such as `backup
+    /// create` also work from any machine. But they still need the token that the node writes to
+    /// admin.token in its data directory.
     #[arg(long, env = "STEGCLUSTER_OPEN", help_heading = SECURITY)]
     pub open: bool,
     /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The
@@ -149,10 +150,11 @@ pub struct Settings {
     pub secret_file: Option<PathBuf>,
     /// Allow the node to start with less protection than it had last time
     ///
-    /// A node normally keeps these restrictions, or refuses to start without them: HTTPS, a secret
-    /// file, tokens, its listen addresses, public_url and --solo-after never. With this flag, you
-    /// can remove or loosen them, and the change also holds for later starts. Leave the flag out
-    /// afterwards, so that the node notices if a protection is missing by mistake.
+    /// A node remembers its listen addresses, --solo-after never, and the URL of its proxy
+    /// (public_url). If it last ran with HTTPS, a secret file or tokens, it refuses to start
+    /// without them. With this flag, you can remove or loosen these restrictions, and the change
+    /// also holds for later starts. Leave the flag out afterwards, so that the node notices if a
+    /// protection is missing by mistake.
     #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
     pub allow_less_protection: bool,
     /// Number of images that are processed at once for this machine, and as many for others

@@ -108,7 +108,7 @@ enum MembersCommand {
   stegcluster members invite anna ben --valid-for 10m")]
     Invite {
         /// The names of the new nodes [default: the members that are known to have lost their data,
-        /// and as many unused names, such as n2 and n3, as a cluster of three needs]
+        /// and enough new names, such as n2 and n3, to make a cluster of three]
         #[arg(value_name = "NAME")]
         names: Vec<NodeName>,
         /// How long the invitations are valid
@@ -117,9 +117,9 @@ enum MembersCommand {
         /// Print commands that also install stegcluster, for Linux machines that lack it
         ///
         /// Such a command downloads the node's binary with curl, checks its SHA-256, installs it as
-        /// ~/.local/bin/stegcluster, and joins. Run `members invite` with the same binary as the
-        /// node. That binary must be statically linked, and the machines must have the same kind of
-        /// processor.
+        /// ~/.local/bin/stegcluster, and joins. This command and the node must run from the same
+        /// binary. That binary must be statically linked, and the machines must have the same kind
+        /// of processor.
         #[arg(long)]
         install: bool,
     },
@@ -139,7 +139,7 @@ enum MembersCommand {
     },
     /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
     ///
-    /// The node need not respond. If it runs, it exits. Its data directory may then be deleted. The
+    /// The node need not respond. If it runs, it exits. You can then delete its data directory. The
     /// cluster rejects the removal unless more than half of the remaining voting nodes respond.
     #[command(after_help = "Examples:
   stegcluster members remove n2")]

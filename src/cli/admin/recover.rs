@@ -30,15 +30,15 @@ use crate::serve;
 /// Make a new cluster from one node, if most nodes are lost
 ///
 /// A cluster can store records only with a quorum: more than half of its voting nodes. Use this
-/// command only if more than half of the voting nodes are lost for ever, including their disks. If
-/// they are only stopped, start them instead.
+/// command only if so many voting nodes are lost for ever, including their disks, that the rest can
+/// never form a quorum. If they are only stopped, start them instead.
 ///
 /// Stop the surviving node before you run this command. Without --majority-is-lost, the command
 /// only prints its plan. With that flag, it backs up the data directory, and then makes the node
 /// the only member of a new cluster. The node keeps everything that it has stored. Records stored
-/// only on the lost nodes are gone. The other nodes can then rejoin, after
-/// `stegcluster start-over`. Never start them with their old data, which belongs to the old
-/// cluster.
+/// only on the lost nodes are gone. To add another machine of the old cluster again, run
+/// `stegcluster start-over` there, and invite it with `stegcluster members invite`. Never start
+/// such a machine's node with its old data, which belongs to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --dry-run
@@ -57,15 +57,17 @@ pub struct RecoverArgs {
     majority_is_lost: bool,
     /// Make a single-node cluster from a node that has lost its last writes
     ///
-    /// Use this only if `serve` reports that the last writes are lost. Records that clients were
-    /// told are stored may be lost too. For any other damage, restore a backup. If the other nodes
-    /// have a quorum, just start the node instead, and it repairs its data from them.
+    /// Use this only if `serve` reports that the last writes are lost. The lost writes may include
+    /// records that the node had confirmed to clients. For any other damage, restore a backup. If
+    /// the other nodes have a quorum, just start the node instead, and it repairs its data from
+    /// them.
     #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
     /// Only print the plan; exits with 0 if recovery is possible
     #[arg(long, conflicts_with = "majority_is_lost")]
     dry_run: bool,
-    /// Where to back up the data directory [default: DIR.before-recover-SECONDS]
+    /// Where to back up the data directory [default: its path, followed by .before-recover- and the
+    /// Unix time]
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
     /// Print JSON instead of text

@@ -26,8 +26,8 @@ pub struct CapacityArgs {
     /// Cover images, or `-` for standard input [default: the default cover]
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
-    /// With --json, give the capacity for a file that is encrypted with a passphrase. Without
-    /// --json, the output always assumes a passphrase
+    /// Make the JSON output assume that the file is encrypted with a passphrase. The text output
+    /// always assumes a passphrase
     #[arg(long)]
     encrypted: bool,
     /// Also test how much the cover holds with `embed --robust`; takes about a second

@@ -34,7 +34,8 @@ const GET_READER: &str =
 /// The file that you hide is called the secret, and the image that hides it is the cover. The
 /// result is the stego image, which looks like the cover.
 ///
-/// Needs no server, and records nothing. To hide several files, pack them into one archive first.
+/// Needs no server, and records nothing. A node makes a record only if it embeds the file itself,
+/// for the dashboard or the HTTP API. To hide several files, pack them into one archive first.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster embed letter.pdf --out holiday.png
@@ -86,8 +87,8 @@ pub struct EmbedArgs {
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// The cover's metadata to keep: all, no-location or none [default: from JPEG to JPEG, all
-    /// (no-location with --robust); otherwise none]
+    /// The cover's metadata to keep: all, no-location or none [default: none, unless the cover and
+    /// the result are both JPEGs. Then it is all, or no-location with --robust]
     ///
     /// If the cover and the result are both JPEGs, the default is `all`, so that the file looks
     /// untouched. This also keeps the GPS position.

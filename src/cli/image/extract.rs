@@ -25,8 +25,9 @@ use crate::{output, process};
 /// overwritten. An archive is not unpacked.
 ///
 /// The command first looks for a file that is not encrypted. If it finds none, it asks for a
-/// passphrase on the terminal. Once you have given a passphrase, the command extracts only
-/// encrypted files, and rejects images that were made without a passphrase.
+/// passphrase on the terminal. If you give a passphrase, the command extracts only encrypted files
+/// for the rest of this run. It rejects images that were made without a passphrase, because anybody
+/// could have made those.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster extract holiday.png

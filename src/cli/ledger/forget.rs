@@ -16,10 +16,12 @@ use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///
-/// This cannot be undone. Titles that contain the name are erased too. The records stay, without
-/// the name: `trace` still recognises the copies, and says that they were made for an erased
-/// recipient. The command exits with 0 only after every member has confirmed that its files no
-/// longer have the name. Earlier backups keep the name. Run this on the host of a member.
+/// This cannot be undone. If an image's title contains the name, that title is erased too. In other
+/// recipients' records, this needs the name as a whole word: "anna" does not erase "savanna.jpg".
+/// The records stay, without the name: `trace` still recognises the copies, and says that they were
+/// made for an erased recipient. The command exits with 0 only after every member has confirmed
+/// that its files no longer have the name. Earlier backups keep the name. Run this on the host of a
+/// member.
 ///
 /// On this machine, `mark` keeps a list of the paths of your originals, and `trace` keeps a cache
 /// for them. The command removes each path that contains the name from that list and that cache. It

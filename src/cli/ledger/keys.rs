@@ -45,9 +45,10 @@ enum KeysCommand {
     /// Retire the active key, and mark with a new one
     ///
     /// Do this if a node's disk was lost or stolen. Replace the cluster's secret and all tokens
-    /// first, or the thief can fetch the new key too. The section "Revoke a node" of SECURITY.md,
-    /// in stegcluster's documentation, has the steps. Run this on the machine of a member, and make
-    /// a backup afterwards.
+    /// first, or the thief can fetch the new key too. No single command does that, so follow the
+    /// steps under "Revoke a node" in SECURITY.md. That file is in the source repository, and the
+    /// Debian package installs it in /usr/share/doc/stegcluster. Run this on the machine of a
+    /// member, and make a backup afterwards.
     #[command(after_help = "Examples:
   stegcluster keys rotate
   stegcluster keys rotate --json")]

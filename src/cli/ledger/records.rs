@@ -85,8 +85,8 @@ struct ScanArgs {
     /// Only the copies for this recipient. Give the whole name; case is ignored
     #[arg(long = "for", value_name = "NAME")]
     recipient: Option<Recipient>,
-    /// Only the records of this file: an unchanged copy, or an original. The original's metadata,
-    /// such as keywords, may have changed
+    /// Only the records of this file: an unchanged copy, or an original. This also works if you
+    /// have changed the original's metadata, such as its keywords
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
     /// Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a

@@ -34,7 +34,7 @@ const WIDTH: usize = 80;
 /// A node is DOWN if its machine refuses connections, and BLOCKED if it runs, but no other node
 /// reaches its Raft port, on which the nodes talk to each other. It is FROZEN if it accepts
 /// connections and does not respond, and FOREIGN if something else responds at its address. If
-/// nothing comes back, it is SILENT, and may or may not run.
+/// connections are neither accepted nor refused, it is SILENT, and may or may not run.
 ///
 /// If the node on this machine is down, the command tries the addresses of the other members, which
 /// that node has saved. Without HTTPS, it cannot verify that those members are the ones who

@@ -58,18 +58,19 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// voting nodes must run and reach each other. Without a quorum, no copy is made. Keep the images
 /// where they are: this machine remembers their paths, and `trace` uses them.
 ///
-/// If you mark one image, its copies are named like photo.press.jpg. If you mark several images,
-/// each recipient gets a directory, in which the copies have the names of the originals. There is
-/// one exception: with a single --for and no --out, the copies are saved beside the images, and are
-/// named like photo.press.jpg.
+/// If you mark one image, each copy is named after its recipient: `--for press` turns photo.jpg
+/// into photo.press.jpg. If you mark several images, each recipient gets a directory, in which the
+/// copies have the names of the originals. There is one exception: with a single --for and no
+/// --out, the copies are saved beside the images, and are named like photo.press.jpg.
 ///
 /// If `mark` makes directories for the recipients, or if you use --for-file, it also writes
 /// manifest.csv. That file lists each copy with its recipient, email address and record. Repeating
-/// a command makes only the missing copies. If two copies would get the same path, none is made.
+/// a command makes only the missing copies. If two copies would get the same path, the command
+/// makes no copies at all.
 ///
-/// If you mark several images, the nodes divide the work. Your images are sent only to nodes that
-/// you have named, as with --servers, that you run on this machine, or that use HTTPS. To use a
-/// node on another machine, you normally need a token (--token-file).
+/// If you mark several images, the nodes divide the work. But your images go only to three kinds of
+/// nodes: your own node on this machine, nodes that you have named (as with --servers), and nodes
+/// that use HTTPS. To use a node on another machine, you normally need a token (--token-file).
 ///
 /// `mark` tests whether it can read each watermark: in the copy as an image viewer displays it,
 /// after a simulated upload, and after a change of brightness. If the watermark is weak, the copy

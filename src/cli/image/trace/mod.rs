@@ -40,10 +40,11 @@ use crate::output::destination::Destination;
 /// prove who leaked it. Weaker evidence is labelled as a "lead": a hint, which is not proof.
 ///
 /// Your unmarked original helps to trace leaks that are small, photographed from a screen, or
-/// heavily edited. `trace` searches the originals that `stegcluster mark` has marked on this
-/// machine, and sends the likely ones to your own node, the node on this machine. Pass --original
-/// if you marked the image in the dashboard, or if you trace with a node on another machine. The
-/// first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a search.
+/// heavily edited. `trace` searches the originals from which `stegcluster mark` has made copies on
+/// this machine, and sends the likely ones to your own node, the node on this machine. Pass
+/// --original if you marked the image in the dashboard, or if you trace with a node on another
+/// machine. The first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a
+/// search.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips.
@@ -62,13 +63,13 @@ pub struct TraceArgs {
     files: Vec<PathBuf>,
     /// Your unmarked original, or a directory of originals; may be repeated
     ///
-    /// The pixels must be unchanged, but metadata such as keywords may differ. If you give up to
+    /// The pixels must be unchanged, but metadata such as keywords may differ. If you give at most
     /// three files, all of them are sent to a node. If you give more, or a directory, this machine
     /// first compares them with the leak, and sends only the likely ones [default: the files that
     /// you have marked on this machine]
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
-    /// Use no original, not even one that you have marked on this machine
+    /// Use no original, not even those that this machine remembers from `mark`
     ///
     /// This is much faster if you check many images, and most of them are not yours. But it misses
     /// leaks that are small or heavily edited. It also skips the check for forgeries, which are

@@ -38,9 +38,10 @@ use crate::output::destination::Destination;
 /// confirmed as stored. If something is missing, the exit code is 1, and the rest is saved as
 /// FILE.incomplete.
 ///
-/// If a node's files were deleted while it runs, you can still back it up: the command saves that
-/// node's own ledger, as --stale does. If the cluster's secret was among the deleted files, the
-/// command encrypts the keys with a new secret, and saves that secret beside FILE.
+/// If a node's files were deleted while it runs, you can still back it up, because the node keeps
+/// them open. The command saves that node's own ledger, as --stale does. If the cluster's secret
+/// was among the deleted files, the command encrypts the keys with a new secret that is only for
+/// this backup, and saves that secret beside FILE.
 ///
 /// With `--out -`, only the exit code and the messages show that a backup is incomplete. A new
 /// secret, if one is needed, is saved in the working directory.

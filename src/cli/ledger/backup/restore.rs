@@ -50,7 +50,7 @@ pub struct RestoreArgs {
     /// Restore as much as possible, even if the secret or a key is lost
     ///
     /// This also continues if two records in the backup describe the same marked copy; only the
-    /// first is restored. The exit code is still 1.
+    /// first is restored. If anything is left out, the exit code is 1, even with this flag.
     #[arg(long)]
     partial: bool,
     /// Print JSON instead of text

@@ -22,9 +22,9 @@ use crate::{files, output};
 /// Verify that a backup is unchanged and can be restored
 ///
 /// Works without a server. Without flags, this finds accidental damage. But somebody who changes
-/// the file on purpose can recompute all hashes in it. To detect that, give the head that
-/// `backup create` printed with --head, and the cluster's secret with --cluster-secret-file. To
-/// check an image, use `stegcluster trace`.
+/// the file on purpose can recompute all hashes in it. To detect that, add --head and
+/// --cluster-secret-file. The head is the hash that `backup create` has printed. To check an image,
+/// use `stegcluster trace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl

@@ -300,8 +300,8 @@ fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
             };
             format!(
                 "check that {PACKAGE_CONFIG} has no line `init: true` {place}. Delete that line \
-                 if it is there, because a node that has lost its data would begin a second \
-                 ledger with it. Then run {commands}. {}",
+                 if it is there, because a node that has lost its data would otherwise begin a \
+                 second ledger. Then run {commands}. {}",
                 if_it_stops(&node)
             )
         }

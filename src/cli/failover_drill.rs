@@ -37,8 +37,8 @@ const RESULTS: &str = "Result options";
 /// Make the leader fail under load, and check for lost records
 ///
 /// This drill is a test of failover: it makes the leader fail on purpose, and measures how quickly
-/// another node takes over. It tests the cluster that `status` shows, and its first line of output
-/// says which cluster that is. On a terminal it asks for confirmation. Crashed nodes restart, even
+/// another node takes over. It tests the cluster that `status` shows, and names that cluster in the
+/// first line that it prints. On a terminal it asks for confirmation. Crashed nodes restart, even
 /// if they run without `serve --supervise`. The drill starts temporary nodes only with --local, or
 /// if no cluster is configured or running.
 ///
@@ -46,10 +46,10 @@ const RESULTS: &str = "Result options";
 /// node. If the nodes were started with `serve --tokens`, it works from any machine. It then needs
 /// an admin token, and either HTTPS or the addresses of all members in --servers.
 ///
-/// The drill injects the faults in --faults in turn. Between two faults, it transfers leadership,
-/// until a fault has hit every voting node. At the end, it reads its test records from every node,
-/// checks the operation history, and deletes the records. Ctrl-C stops the drill early, with a
-/// report.
+/// The drill injects the faults in --faults in turn. Between two faults, it makes another node the
+/// leader, so that each voting node gets its turn to fail. At the end, it reads its test records
+/// from every node, checks that no read returned an outdated or changed record, and deletes the
+/// records. Ctrl-C stops the drill early, with a report.
 ///
 /// The drill fails if a record is lost, if the cluster does not recover, or if 1 % or more of its
 /// requests fail. It then saves its evidence in the current directory. A slow election alone does
@@ -369,7 +369,7 @@ fn details(report: &DrillReport) -> String {
         summary.counts.ok, summary.counts.failed, summary.counts.unknown, summary.counts.retried
     );
     text += &format!(
-        "history: {} operations with {} reads, {} records read outdated or changed\n",
+        "history: {} operations with {} reads, {} records were outdated or changed when read\n",
         summary.linearizable_checked, summary.linearizable_reads, summary.linearizable_missed
     );
     text += &format!(

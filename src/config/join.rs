@@ -89,7 +89,7 @@ impl NodeSettings {
             format!("add {id}=HOST:PORT to the list, or give its port with --listen HOST:PORT");
         let cause = match topology.peers.iter().find(is_this_node) {
             Some(peer) => format!(
-                "{id} is not in the list, and {}. For a further node, {remedy}",
+                "{id} is not in the list, and {}. For an additional node, {remedy}",
                 wrong_id(&peer.name)
             ),
             None if port != 0 && (has_port || fits_the_others) => return Ok(()),

@@ -435,7 +435,7 @@ fn warnings(count: usize, raft_advertise: &Endpoint, address: SocketAddr) -> Vec
     if count.is_multiple_of(2) {
         let odd = count - 1;
         warnings.push(format!(
-            "a cluster of {count} nodes survives no more failures than a cluster of {odd}, \
+            "a cluster of {count} nodes survives only as many failures as a cluster of {odd}, \
              because more than half of the nodes must work; use 1, 3 or 5 nodes"
         ));
     }
@@ -632,8 +632,10 @@ mod tests {
         let even = resolve("n1", "n1=127.0.0.1:8081,n2=127.0.0.1:8082", "", "").unwrap();
         assert_eq!(
             even.warnings,
-            ["a cluster of 2 nodes survives no more failures than a cluster of 1, because more \
-                 than half of the nodes must work; use 1, 3 or 5 nodes"]
+            [
+                "a cluster of 2 nodes survives only as many failures as a cluster of 1, because more \
+                 than half of the nodes must work; use 1, 3 or 5 nodes"
+            ]
         );
         let three = "n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
         assert!(resolve("n1", three, "", "").unwrap().warnings.is_empty());

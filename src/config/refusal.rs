@@ -202,9 +202,10 @@ impl Refusal {
             Self::UnknownRestrictions { cause } => DataDir(format!(
                 "{cause}, so this node's restrictions are unknown. Those are the settings that \
                  protect it, such as --tokens, --tls-dir or --listen. Start once with \
-                 --allow-less-protection and every flag that the node had, because a flag that \
-                 you leave out no longer applies. If the node has no node list, also give --join \
-                 and the address of a member"
+                 --allow-less-protection and every such flag that you ever gave the node and \
+                 still want, because a flag that you leave out no longer applies. If the node \
+                 belongs to a cluster of several nodes and has no node list, also give --join and \
+                 the address of a member"
             )),
             Self::PeersNotSaved { id, dir } => DataDir(format!(
                 "{} has not saved the addresses of its peers. Start it once with the --peers, --config \

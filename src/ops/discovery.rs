@@ -68,10 +68,11 @@ pub enum DiscoveryError {
     Unreachable(#[source] ClientError),
     /// The user's own node does not respond, and the other members have no TLS.
     #[error(
-        "your own node does not respond. {advice}. Without TLS, commands do not use the other \
+        "your own node does not respond. {advice}. Without HTTPS, commands do not use the other \
          members, because a stranger's machine may now have a member's address. If you are sure \
-         of a member's address, give it with --servers. That works for `bench`; other commands \
-         also need a token"
+         of a member's address, give it with --servers. That is enough for `bench`. Commands such \
+         as `mark` and `trace` also need a token from the nodes' --tokens file, unless the nodes \
+         run with --open. If you have no such token, you need your own node"
     )]
     OwnNodeDown { advice: OwnNode },
     /// A request failed, or there was no server to ask.
@@ -97,7 +98,8 @@ pub enum DiscoveryError {
     MembersNeedToken { servers: String },
     #[error(
         "this command needs an admin token. Run it on the machine or in the container of a running member, as root or \
-         as the node's user. If the nodes run with --tokens, give one with --token-file and --servers"
+         as the node's user. If the nodes run with --tokens, give an admin token with \
+         --token-file, and their addresses with --servers"
     )]
     NoAdminToken,
     /// This host cannot reach a voter that the cluster considers healthy.

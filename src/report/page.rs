@@ -33,7 +33,8 @@ const LIMITS: [&str; 7] = [
     "A match proves that the image was made from the recipient's copy, or from a smaller version \
      of that copy that somebody published. It does not prove who leaked it.",
     "Anybody who has the recipient's copy, or a large version of it that was published, can pass \
-     it on. They can also forge an image that is traced to that recipient. No trace detects this.",
+     it on. They can also forge an image that is traced to that recipient. A trace cannot detect \
+     a forgery that was made from the copy or from a large version.",
     "The content may have been changed, and a trace compares colours only if it has the original. \
      A watermark can also be moved into an image that looks alike. So compare the leak with the \
      original yourself.",
@@ -42,7 +43,8 @@ const LIMITS: [&str; 7] = [
      probability that a recipient is innocent.",
     "A lead is not proof. A recipient who is not named may still have leaked the image, because \
      edits can remove a watermark.",
-    "This page is not signed. To check it, trace the file with the SHA-256 above again.",
+    "This page is not signed. To check it, trace the same file again. The SHA-256 above \
+     identifies that file.",
 ];
 
 /// The evidence for one traced file.
@@ -284,7 +286,8 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
         "The watermark of each copy has two parts: a fingerprint, and a periodic pattern that is \
          easier to forge. A score says how clearly that part was found, in standard deviations, \
          so an uninvolved copy scores near 0. A recipient is named if the fingerprint scores at \
-         least {:.1}. If the pattern points at the same copy, {:.1} is enough.",
+         least {:.1}. If the pattern points at the same copy, a fingerprint score of {:.1} is \
+         enough.",
         image.threshold, image.confirmation_threshold
     );
     html! {

@@ -111,8 +111,9 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
         Entry::new(match view.record.mark {
             Some(_) => {
                 format!(
-                    "not proof: another record has the checksum of this exact file, but the \
-                     watermark does not confirm that record: {}",
+                    "not proof: a record has the checksum of this exact file, but the watermark \
+                     does not confirm that record. It may come from a backup that somebody has \
+                     changed, so rely on the watermark, and not on this record: {}",
                     describe(view)
                 )
             }
@@ -191,8 +192,9 @@ impl ProvedFinding<'_> {
                 let name = recipient(view);
                 let odds = odds(chance);
                 details.push(format!(
-                    "even if the watermark's periodic pattern was forged, the chance that {name} \
-                     is named by coincidence is {odds}{advice}"
+                    "the evidence for {name} partly relies on the watermark's periodic pattern, \
+                     which can be forged; the chance that one such forgery succeeds is \
+                     {odds}{advice}"
                 ));
             }
         }
@@ -403,8 +405,8 @@ the copy made for carl
   image: carl.jpg
   scaled to 50 %
   chance of a coincidence: tiny
-  even if the watermark's periodic pattern was forged, the chance that carl is named by coincidence \
-is less than 1 in 10,000; add the original for stronger evidence";
+  the evidence for carl partly relies on the watermark's periodic pattern, which can be forged; \
+the chance that one such forgery succeeds is less than 1 in 10,000; add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
 

@@ -76,8 +76,8 @@ pub fn check_no_value() -> Result<()> {
     anyhow::ensure!(
         !is_flag_followed_by_word(),
         "-p takes no value, because other users of this machine could see a passphrase on the \
-         command line. Remove the word after -p, and the command asks for the passphrase. If that \
-         word was meant as a file, no such file exists"
+         command line. Remove the word after -p, and the command asks for the passphrase. If you \
+         meant that word as an input file, check its spelling: no such file exists"
     );
     Ok(())
 }

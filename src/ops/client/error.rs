@@ -189,7 +189,8 @@ impl ClientError {
             let absent = status.nodes.iter().filter(|node| !node.responds).map(|node| &node.id);
             format!(
                 "this node reaches a majority of the voters that it knows, but other members may \
-                 have become voters since. Start or reconnect {}, or run `stegcluster status`",
+                 have become voters without its knowledge. Start or reconnect {}, or run \
+                 `stegcluster status`",
                 itertools::join(absent, ", ")
             )
         } else if down.is_empty() || (is_formed && up >= needed) {

@@ -11,7 +11,8 @@ use crate::client::{missing_files_advice, recovery_advice};
 use crate::health::address;
 use crate::own_node::not_found;
 
-const SEE_DIVERGED: &str = "Keep all data directories, and see \"Diverged ledgers\" in operate.md";
+const SEE_DIVERGED: &str = "Keep all data directories, and see \"Diverged ledgers\" in \
+    operate.md, which is in the directory docs of stegcluster's source repository";
 
 /// The parts of a text about nodes that do not reach each other, each without its full stop.
 struct LinkText {
@@ -43,8 +44,9 @@ impl Diagnosis<'_> {
                 "To see one of these clusters, give only the addresses of its nodes with --servers"
                     .into(),
                 format!(
-                    "If they should be one cluster, choose the ledger to keep. For each other node, \
-                     make a backup with --servers and its address, and {}",
+                    "If they should be one cluster, decide which ledger you want to keep. For \
+                     each node that has a different ledger, make a backup with --servers and its \
+                     address, and {}",
                     Step::SetAside(NodeRef::default())
                 ),
                 format!(
@@ -120,7 +122,7 @@ impl Diagnosis<'_> {
             ],
             Self::CatchingUp(node) => vec![
                 format!("{node} is catching up with the leader"),
-                "Wait until its lag is 0".into(),
+                "Wait until `stegcluster status` shows 0 in its column LAG".into(),
             ],
             Self::Settling => vec![
                 "The cluster is still adapting to a change of its leader, its members or the \
@@ -394,8 +396,9 @@ fn last_resort(nodes: &[&NodeName], loss: Loss) -> Option<String> {
     Some(match loss {
         Loss::NoAdvice => return None,
         Loss::ShortenList => format!(
-            "Only if {} will not take part, and never ran in a cluster that had formed, shorten \
-             the node list on all machines",
+            "To form the cluster without {0}, shorten the node list on all machines. But if this \
+             cluster has worked before, keep the list and start {0}, because the ledger may be \
+             there",
             listed(nodes)
         ),
         Loss::LocalTrial => format!("With only one machine, {} instead", Step::LocalTrial),

@@ -68,7 +68,7 @@ pub enum HttpError {
     TooManyStreams(ConnLimitError),
     #[error(
         "admin commands are accepted only from root and from the node's user, because they need the \
-         node's token. Run the command on a member's machine as one of them, without \
+         node's token. Run the command on a member's machine, as root or as that user, and without \
          --servers. The token in admin.token works only from that machine, unless the node runs \
          with --open"
     )]

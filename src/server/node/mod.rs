@@ -241,7 +241,8 @@ fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
         Ok(true) => tracing::info!(%dir, "removed other users' access to the data directory"),
         Err(cause) => tracing::warn!(
             %dir, %cause,
-            "other users may have access to the data directory; run chmod -R go= on it as root"
+            "other users may have access to the data directory; as root, run `chmod -R go=` with \
+             that directory as its last argument"
         ),
     }
 }

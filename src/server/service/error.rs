@@ -28,7 +28,10 @@ pub enum ProgramError {
          machine, and invite without --install"
     )]
     NotStatic,
-    #[error("this node runs another binary than your command; restart it with the same one")]
+    #[error(
+        "this node runs another binary than your command; restart the node with the binary of \
+        your command"
+    )]
     OtherBuild,
     #[error(
         "this node offers its binary only while an invitation with --install is open; repeat the \

@@ -34,7 +34,8 @@ const SCORES_MAX: usize = 1000;
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
 const IS_SUBTRACTED: &str = "somebody seems to have subtracted another copy's watermark from this \
-    image, as a forger might, so do not act on the name alone";
+    image, as a forger with two copies might. The named recipient may be innocent, so do not act \
+    on the name alone: find out who could have had this recipient's copy and a second one";
 const IS_UNRECORDED: &str =
     "the watermark matches a key of this cluster, but the ledger has no record of it";
 
@@ -542,9 +543,10 @@ fn unproved(
 ) -> Option<(LeadKind, String)> {
     match copy.outcome {
         Outcome::Unconfirmed if is_another_named && copy.fingerprint < NOISE_SCORE_MAX => {
-            let message = "the image was made from another copy, but also has a part of this \
-                copy's watermark: its periodic pattern, which can be forged, without its \
-                fingerprint";
+            let message = "the image was made from another copy, the one whose recipient is \
+                named. It also has one part of a second copy's watermark: its periodic pattern, \
+                which can be forged, without its fingerprint. That is no evidence against the \
+                second copy's recipient";
             Some((LeadKind::Forgery, message.to_owned()))
         }
         Outcome::Unconfirmed => {
@@ -564,7 +566,7 @@ fn unproved(
         Outcome::ForeignDetail => {
             let message = "a copy's watermark is in the coarse structure, but the fine detail \
                 comes from another copy. Somebody may have forged this image from a thumbnail of \
-                the first copy";
+                the copy whose watermark is in the coarse structure";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::Named { .. } | Outcome::Absent => None,

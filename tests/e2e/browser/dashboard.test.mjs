@@ -1438,7 +1438,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
       await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
-      await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged, the chance of a coincidence is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged.*the chance that one such forgery succeeds is less than 1 in 10,000\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));

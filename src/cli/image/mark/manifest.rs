@@ -96,9 +96,9 @@ impl Manifest {
                 ),
                 (None, Some(new)) => bail!(
                     "{path} lists {email} as {name}, not as {new}, so this address would get its \
-                     copies twice. Call this person {name} in your list again; if a new person \
-                     has the same name, give the new person a different name. Or, to use the name \
-                     {new}, first delete the image files that were made for {name}"
+                     copies twice. Change the name in your list back to {name}. If another person \
+                     in the list is also called {name}, give that person a different name. Or, to \
+                     use the name {new}, first delete the image files that were made for {name}"
                 ),
                 (None, None) => {}
             }

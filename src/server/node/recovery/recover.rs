@@ -78,8 +78,8 @@ pub enum RecoverError {
     OtherUser { dir: PathBuf, uid: u32 },
     #[error(
         "{0}. Run `recover` on another node instead, or restore a backup. If you can do neither, \
-         try --accept-corruption. It keeps the rest if only the last writes are missing, but \
-         acknowledged records may be lost"
+         try --accept-corruption. If only the last writes are missing, that flag keeps everything \
+         before them, but acknowledged records may be lost"
     )]
     Corrupt(String),
     #[error(transparent)]

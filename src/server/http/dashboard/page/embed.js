@@ -83,7 +83,7 @@ function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
   if (invisible_bytes !== undefined) return `Above ${bytes(invisible_bytes)}, the changes may be visible. An analysis can detect a secret of any size, and cropping destroys the secret.`;
   if (no_safe_size) return `No size is safe from detection: ${no_safe_size}.`;
   if (!safe_bytes) return "";
-  return `Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
+  return `Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : ", if you set a passphrase"}.`;
 }
 
 function describeCapacity(capacity) {
@@ -98,7 +98,7 @@ function describeCapacity(capacity) {
   const holds = bytes(chosen.capacity_bytes);
   if (!size) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
-  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node will change each pixel more, or choose a larger default cover.`);
+  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node will change each pixel more, or it will choose a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
   const fallsBack = !robust && method === "jpeg" && !chosenMethod() && !isEncrypted() && size <= asPng?.capacity_bytes;
   if (fallsBack) return note("warn", `The secret has ${bytes(size)}, but as a JPEG this cover holds only ${holds}. So the result will probably be a PNG.`);

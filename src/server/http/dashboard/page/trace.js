@@ -179,7 +179,7 @@ function limits({ scores, detection, similarity }) {
   // The periodic pattern can be forged, so say what a name is worth without it.
   const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
   const advice = isBlind ? " Add the original for stronger evidence." : "";
-  const texts = weak.map((score) => `The evidence for ${nameOf(score)} partly relies on the watermark’s pattern, which can be forged. If the pattern was forged, the chance of a coincidence is ${odds(score.chance_if_forged)}.${advice}`);
+  const texts = weak.map((score) => `The evidence for ${nameOf(score)} partly relies on the watermark’s periodic pattern, the part that can be forged. This is no sign of a forgery, but the name is less certain: the chance that one such forgery succeeds is ${odds(score.chance_if_forged)}.${advice}`);
   for (const score of scores.filter((score) => score.marked_share !== undefined)) {
     texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}.`);
   }

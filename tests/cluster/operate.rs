@@ -236,7 +236,8 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
         eprintln!("upgrade: bench: ok {}, failed {}", report["ok"], report["failed"]);
         assert!(!acknowledged.is_empty());
         for machine in FOUNDERS {
-            let ledger = machines.check(machine, "stegcluster backup create --out -", 0, &[]);
+            machines.check(machine, "stegcluster backup create --out ledger.jsonl", 0, &[]);
+            let ledger = fs::read_to_string(machines.home(machine).join("ledger.jsonl")).unwrap();
             for id in &acknowledged {
                 assert_eq!(ledger.matches(&format!("\"{id}\"")).count(), 1, "{id} on {machine}");
             }

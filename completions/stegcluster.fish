@@ -134,7 +134,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory [default: the one that `serve` uses without flags]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: its path, followed by .before-recover- and the Unix time]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
@@ -193,7 +193,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Hidden bits per sample (one colour value of a pixel), 1 to 4. More bits hold more, but are easier to detect. Only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file is the passphrase, even if it has several lines. A newline at the end of a text is ignored' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: from JPEG to JPEG, all (no-location with --robust); otherwise none]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: none, unless the cover and the result are both JPEGs. Then it is all, or no-location with --robust]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Hide up to 4 KiB so that it survives being sent as a photo in a messenger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
@@ -209,7 +209,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -l json -d 'Print the result as JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'With --json, give the capacity for a file that is encrypted with a passphrase. Without --json, the output always assumes a passphrase'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'Make the JSON output assume that the file is encrypted with a passphrase. The text output always assumes a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -234,7 +234,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'Your unmarked original, or a directory of originals; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even one that you have marked on this machine'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even those that this machine remembers from `mark`'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
@@ -250,7 +250,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient. Give the whole name; case is ignored' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an unchanged copy, or an original. The original\'s metadata, such as keywords, may have changed' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an unchanged copy, or an original. This also works if you have changed the original\'s metadata, such as its keywords' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Trusted nodes to connect to, separated by commas' -r

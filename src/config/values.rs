@@ -79,7 +79,7 @@ pub fn solo_after(text: &str) -> Result<SoloAfter, String> {
     }
 }
 
-/// Writes the text that [`solo_after`] parses.
+/// Writes the text that `solo_after` parses.
 impl Display for SoloAfter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

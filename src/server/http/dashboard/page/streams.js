@@ -38,7 +38,8 @@ const Insight = {
   /** The node is isolated or quiet, or its Raft runtime is stuck. */
   NONE: 0,
   /**
-   * The node is in solo mode, or a fault that was injected elsewhere has left it without a quorum.
+   * The node is in solo mode. Or it has no quorum, because of a fault that was injected elsewhere, or
+   * because it has missed an election.
    */
   MINORITY: 1,
   FULL: 2,
@@ -273,7 +274,8 @@ function insightOf(status) {
   const isIsolated = cut > 0 && cut === status.nodes.length - 1;
   if (isIsolated || senderOf(status)?.condition === "stuck runtime") return Insight.NONE;
   const hasCutLink = cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status));
-  const isMinority = isFromSoloNode(status) || (hasCutLink && !status.quorum);
+  const isOutdated = [...state.own.values()].some((peer) => peer.status.quorum && peer.status.term > status.term);
+  const isMinority = isFromSoloNode(status) || (!status.quorum && (hasCutLink || isOutdated));
   return isMinority ? Insight.MINORITY : Insight.FULL;
 }
 

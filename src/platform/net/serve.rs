@@ -330,7 +330,7 @@ impl Port {
             tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
         }
         if matches!(self.security, PortSecurity::Clients(_))
-            && let Err(error) = super::limit_unsent_bytes(&stream)
+            && let Err(error) = super::limit_unsent_bytes(&stream, client)
         {
             tracing::debug!(%client, cause = %error, "the send buffer cannot be limited");
         }

@@ -19,6 +19,8 @@ const MEMORY_MIB: u64 = 512;
 /// The last bytes of two addresses that a node takes for other machines.
 const ATTACKER: u8 = 66;
 const VISITOR: u8 = 2;
+/// The last byte of the node's own address. A reverse proxy connects from there.
+const OWN_MACHINE: u8 = 1;
 
 fn small_node() -> Cluster {
     Cluster::formed(1, &[&format!("memory_mib={MEMORY_MIB}")])
@@ -122,8 +124,8 @@ fn slow_reader_gets_its_response_and_delays_nobody_but_a_stalled_one_is_disconne
     let node = &cluster.nodes[0];
     // The responses are larger than the buffers of the kernel.
     let secret: Vec<u8> = std::iter::repeat_with(rand::random).take(2 << 20).collect();
-    let begin_response = || {
-        let mut stream = begin_embed(node, ATTACKER, &[("file", "a", &secret)]);
+    let begin_response = |host| {
+        let mut stream = begin_embed(node, host, &[("file", "a", &secret)]);
         stream.read_exact(&mut [0]).unwrap();
         stream
     };
@@ -131,17 +133,19 @@ fn slow_reader_gets_its_response_and_delays_nobody_but_a_stalled_one_is_disconne
     // The job for this cover needs the whole share of the visitors.
     let cover = blank_png(3000, 2400);
 
-    let mut stalled = begin_response();
-    let mut slow = begin_response();
+    let mut stalled = begin_response(ATTACKER);
+    let mut slow = [ATTACKER, OWN_MACHINE].map(begin_response);
     let mut large = begin_embed(node, VISITOR, &[("file", "a", b"noon"), ("cover", "b", &cover)]);
     let large = std::thread::spawn(move || status(&read_to_end(&mut large)));
     let started = clock::now();
     while !large.is_finished() || started.elapsed() < STALL_TIMEOUT * 3 / 2 {
-        slow.read_exact(&mut [0; 4096]).unwrap();
+        for stream in &mut slow {
+            stream.read_exact(&mut [0; 4096]).unwrap();
+        }
         sleep_blocking(Duration::from_millis(100));
     }
     assert_eq!(large.join().unwrap(), 200);
-    assert!(is_complete(&mut slow));
+    assert_eq!(slow.each_mut().map(is_complete), [true, true]);
     assert!(!is_complete(&mut stalled));
     assert!(node.peak_mib() <= MEMORY_MIB, "{} MiB", node.peak_mib());
 }

@@ -10,6 +10,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::TcpStream;
 use super::callers::Callers;
+use super::client_socket::ClientSocket;
 use super::noise::{self, HandshakeError, Result};
 use crate::auth::{KeyKind, PeerAuth, Tls};
 
@@ -56,14 +57,19 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// See [`HandshakeError`]. A client that sends plain HTTP also receives an HTTP error.
 pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<EstablishedConn> {
     match security {
-        PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open, _) => {
+        PortSecurity::Clients(None) => {
+            let stream = ClientSocket::new(stream);
             Ok(EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster })
         }
         PortSecurity::Clients(Some(tls)) => {
             if first_byte(&stream).await? != TLS_HANDSHAKE {
                 return Err(reject(stream, security).await);
             }
-            let stream = TlsAcceptor::from(tls.server_config()).accept(stream).await?;
+            let acceptor = TlsAcceptor::from(tls.server_config());
+            let stream = acceptor.accept(ClientSocket::new(stream)).await?;
+            Ok(EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster })
+        }
+        PortSecurity::Peers(PeerAuth::Open, _) => {
             Ok(EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster })
         }
         PortSecurity::Peers(PeerAuth::Secret(keyring), _) => {

@@ -5,6 +5,7 @@
 //! authentication and encryption.
 
 pub mod callers;
+mod client_socket;
 pub mod conn_limit;
 pub mod dial;
 pub mod dns;
@@ -134,24 +135,30 @@ fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> 
 }
 
 /// Makes the kernel take further bytes only when it has sent most of the earlier ones. It would
-/// otherwise buffer megabytes, and a client that reads slowly would look as if it had stalled.
+/// otherwise keep megabytes for each slow client, which do not count towards `memory_mib`.
 #[cfg(all(target_os = "linux", not(feature = "simulation")))]
-fn limit_unsent_bytes(stream: &TcpStream, client: SocketAddr) -> io::Result<()> {
-    const VISITOR_BYTES_MAX: u32 = 32 * 1024;
-    /// Within one machine, the wake-up for each part costs more than sending it. Tuned on `bench`,
-    /// whose responses have 450 kB.
-    const OWN_MACHINE_BYTES_MAX: u32 = 512 * 1024;
-    let bytes_max = match serve::remote_address(client, stream.local_addr()?) {
-        Some(_) => VISITOR_BYTES_MAX,
-        None => OWN_MACHINE_BYTES_MAX,
-    };
-    socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes_max)
+fn limit_unsent_bytes(stream: &TcpStream) -> io::Result<()> {
+    const UNSENT_BYTES_MAX: u32 = 32 * 1024;
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
 /// Other systems have small send buffers.
 #[cfg(any(not(target_os = "linux"), feature = "simulation"))]
-fn limit_unsent_bytes(_stream: &TcpStream, _client: SocketAddr) -> io::Result<()> {
+fn limit_unsent_bytes(_stream: &TcpStream) -> io::Result<()> {
     Ok(())
+}
+
+/// Writes what the kernel accepts now. tokio would not try that before the socket is reported as
+/// writable.
+#[cfg(not(feature = "simulation"))]
+fn write_without_waiting(stream: &TcpStream, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+    socket2::SockRef::from(stream).send_vectored(slices)
+}
+
+/// The simulated network wakes a writer as soon as it has room.
+#[cfg(feature = "simulation")]
+fn write_without_waiting(_stream: &TcpStream, _slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
+    Err(io::ErrorKind::WouldBlock.into())
 }
 
 /// Lets the threads of `runtime` wait for the events of `stream`.

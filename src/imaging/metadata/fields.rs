@@ -182,7 +182,7 @@ impl Fields {
 
 impl Property {
     /// Returns true if a stego image must not get this property, which may identify its sender.
-    fn is_only_for_copies(self) -> bool {
+    pub fn is_only_for_copies(self) -> bool {
         !matches!(
             self,
             Self::Creator

@@ -274,6 +274,7 @@ fn terms(contact: &str) -> Vec<u8> {
     let elements = "<rights:UsageTerms><r:Alt><r:li>term9</r:li></r:Alt></rights:UsageTerms>\
         <plus:OtherConstraints><r:Alt><r:li>termA</r:li></r:Alt></plus:OtherConstraints>\
         <core:AltTextAccessibility><r:Alt><r:li>termB</r:li></r:Alt></core:AltTextAccessibility>\
+        <d:creator><r:Seq><r:li r:resource='termOfTheCreator'/></r:Seq></d:creator>\
         <cc:license r:resource='termC?a&amp;\"b'/>";
     xmp(&format!("{namespaces} {attributes}"), &format!("{elements}{contact}"))
 }

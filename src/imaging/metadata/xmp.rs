@@ -103,33 +103,41 @@ pub(super) fn read(packet: &[u8], fields: &mut Fields) {
     let contact = properties.filter(|node| node.has_tag_name((IPTC_CORE.uri, CONTACT)));
     let contact = Vec::from_iter(contact.flat_map(|node| node.children().chain([node])));
     for (property, name) in CONTACT_NAMES {
-        fields.add(property, texts_in(&contact, (IPTC_CORE.uri, name)));
+        fields.add(property, texts_in(&contact, property, (IPTC_CORE.uri, name)));
     }
     let names = NAMES.map(|(property, namespace, name, _)| (property, namespace, name));
     for (property, namespace, name) in names.into_iter().chain(ALIASES) {
-        fields.add(property, texts_in(&descriptions, (namespace.uri, name)));
+        fields.add(property, texts_in(&descriptions, property, (namespace.uri, name)));
     }
 }
 
-/// Returns the texts of the property `name`, which is an attribute or a child of one of `parents`.
+/// Returns the texts of `property`. It is the attribute or the child `name` of one of `parents`.
 fn texts_in<'a>(
     parents: &'a [Node<'a, '_>],
+    property: Property,
     name: (&'a str, &'a str),
 ) -> impl Iterator<Item = String> {
     let attributes = parents.iter().filter_map(move |parent| parent.attribute(name));
     let elements = parents.iter().flat_map(Node::children);
-    let values = elements.filter(move |node| node.has_tag_name(name)).flat_map(values);
+    let elements = elements.filter(move |node| node.has_tag_name(name));
+    let values = elements.flat_map(move |element| values(element, property));
     attributes.chain(values).map(str::to_owned)
 }
 
-/// Returns the text of a property, or the items of its list. The default language comes first.
-fn values<'a>(property: Node<'a, '_>) -> Vec<&'a str> {
-    let mut nodes = match property.first_element_child() {
+/// Returns the text of `element`, or the items of its list. The default language comes first.
+fn values<'a>(element: Node<'a, '_>, property: Property) -> Vec<&'a str> {
+    let mut nodes = match element.first_element_child() {
         Some(list) => list.children().filter(Node::is_element).collect(),
-        None => vec![property],
+        None => vec![element],
     };
     nodes.sort_by_key(|node| node.attribute((XML, "lang")) != Some("x-default"));
-    nodes.iter().filter_map(|node| node.attribute((RDF, "resource")).or(node.text())).collect()
+    // The address of a creator, for example, must not reach a stego image.
+    let may_be_address = property.is_only_for_copies();
+    let value = |node: &Node<'a, '_>| match node.attribute((RDF, "resource")) {
+        Some(address) if may_be_address => Some(address),
+        _ => node.text(),
+    };
+    nodes.iter().filter_map(value).collect()
 }
 
 /// Returns the XML without the padding and control characters that some writers add. Returns `None`

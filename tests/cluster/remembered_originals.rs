@@ -113,11 +113,12 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
         fs::write(&path, "overwritten").unwrap();
         format!("- {digest} {digest} {}\0", path.display())
     });
-    let list = newer.collect::<String>() + &fs::read_to_string(sender.list()).unwrap();
-    fs::write(sender.list(), list).unwrap();
+    let list = fs::read_to_string(sender.list()).unwrap();
+    fs::write(sender.list(), newer.collect::<String>() + &list).unwrap();
     sender.assert_traced(port, "poster.bmp", Some("photo.png"));
     sender.assert_traced(port, "leak.png", Some("photo.png"));
     assert_eq!(sender.cache_entries(), 1);
+    fs::write(sender.list(), list).unwrap();
 
     sender.run(port, "trace poster.bmp --blind", 3);
     let text = sender.traced(port, "leak.png --blind", None);
@@ -135,6 +136,8 @@ fn leak_that_needs_its_original_is_traced_without_a_flag() {
     for _ in 0..2 {
         assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
     }
+    fs::write(sender.path("photo.png"), "no image").unwrap();
+    assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
     fs::remove_file(sender.path("photo.png")).unwrap();
     assert!(sender.run(port, "trace poster.bmp", 3).contains(left_out));
     sender.run(port, "records forget --yes --for photo", 0);

@@ -59,7 +59,7 @@ struct RememberedFile {
 /// What a listed file has turned out to be.
 enum FileState {
     Usable(Box<Original>),
-    /// The ranking has found other pixels in it.
+    /// The ranking has found other pixels in it, or could not read it.
     Changed,
     /// It was moved, deleted or overwritten, or it belongs to another ledger.
     Unusable,
@@ -153,8 +153,9 @@ impl Remembered {
         let gone = gone.iter().filter(|it| !present.contains(&it.pixel_digest));
         let gone = gone.unique_by(|it| it.pixel_digest).collect_vec();
         let message = format!(
-            "the search has left out {} that {} moved, changed or deleted, such as {}. If the \
-             leak may show such an original, pass the unchanged file with --original",
+            "the search has left out {} that {} moved, changed or deleted, or that cannot be \
+             read, such as {}. If the leak may show such an original, pass the unchanged file with \
+             --original",
             counted(gone.len(), "original"),
             if gone.len() == 1 { "was" } else { "were" },
             gone.first()?.path.escaped()
@@ -189,14 +190,17 @@ impl RememberedFile {
 
     /// Like [`Self::was_sought_in_vain`], but false for an unchanged original of another ledger.
     fn has_proved_changed(&self) -> bool {
-        let is_unchanged = |file: Vec<u8>| Digest::sha256(&file) == self.listed.sha256;
         match self.state.get() {
             Some(FileState::Changed) => true,
-            Some(FileState::Unusable) => {
-                !files::read(&self.listed.path, FILES_BYTES_MAX).is_ok_and(is_unchanged)
-            }
+            Some(FileState::Unusable) => !self.has_listed_bytes(),
             Some(FileState::Usable(_)) | None => false,
         }
+    }
+
+    /// Returns true if the file can be read, and is exactly the one that was marked.
+    fn has_listed_bytes(&self) -> bool {
+        let content = files::read(&self.listed.path, FILES_BYTES_MAX);
+        content.is_ok_and(|content| Digest::sha256(&content) == self.listed.sha256)
     }
 
     fn missing_warning(&self) -> Warning {
@@ -300,7 +304,9 @@ impl<'a> Search<'a, '_> {
         let candidates = compare_all(files, |file| {
             let ListedOriginal { path, sha256, pixel_digest, .. } = &file.listed;
             let features = self.remembered.cache.get_or_compute(path, *sha256, *pixel_digest);
-            if features.as_ref().is_err_and(|error| error.is::<ImageChanged>()) {
+            if let Err(error) = &features
+                && (error.is::<ImageChanged>() || !file.has_listed_bytes())
+            {
                 file.state.get_or_init(|| FileState::Changed);
             }
             Ok(features.ok().map(|features| (file, ranking.compare(&features))))

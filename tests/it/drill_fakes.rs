@@ -40,6 +40,8 @@ enum Bug {
     Leaderless,
     /// The response to a fault does not arrive.
     LostResponse,
+    /// After the first election, the nodes are too busy to accept a fault.
+    Busy,
     /// No write succeeds after an election.
     NoWrites,
     /// Each election takes two terms.
@@ -133,6 +135,9 @@ impl FakeCluster {
             "/admin/transfer-leader" => {
                 state.elect_next();
                 ok(json!({"node": name(number), "done": "transferred leadership"}))
+            }
+            "/admin/faults" if self.bug == Bug::Busy && !state.elections.is_empty() => {
+                (503, br#"{"error":"the queue is full","code":"busy"}"#.to_vec())
             }
             "/admin/faults" => {
                 state.stop_requested[number] = Some(clock::now());
@@ -353,6 +358,16 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     let reason = summary.unfinished.as_ref().unwrap();
     assert!(reason.contains("iteration 2") && reason.contains("no record was checked"), "{reason}");
     assert!(summary.counts.ok > 0 && !outcome.operations.is_empty(), "{summary:#?}");
+}
+
+#[test]
+fn rejected_fault_ends_the_drill_but_the_records_of_earlier_faults_are_checked() {
+    let report = drill_with(Bug::Busy, plan(FaultKind::Term)).report;
+    let summary = &report.summary;
+    assert_eq!((report.iterations.len(), report.verdict), (1, Verdict::Unfinished), "{summary:#?}");
+    let reason = summary.unfinished.as_ref().unwrap();
+    assert!(reason.contains("iteration 2") && reason.contains("the queue is full"), "{reason}");
+    assert!(summary.acked > 0 && summary.lost == 0, "{summary:#?}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub fn html(report: &DrillReport) -> String {
         Verdict::RequestsFailed => {
             "failed, because too many requests failed, but no record was lost"
         }
-        Verdict::Unfinished => "failed, because the cluster did not recover",
+        Verdict::Unfinished => "failed, because it could not be completed",
         Verdict::Unsafe => "failed, because a guarantee was broken",
     };
     let page = Page {

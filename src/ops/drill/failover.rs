@@ -6,6 +6,7 @@ use stegcluster_api::admin::{FailRequest, FaultAction, TransferRequest};
 use stegcluster_api::cluster::{ClusterStatus, Role};
 use stegcluster_api::failover::Timeline;
 use stegcluster_api::ident::{NodeName, Term};
+use stegcluster_api::problem::Code;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::FaultKind;
@@ -179,6 +180,8 @@ impl Drill<'_> {
             }
         };
         match self.client.fail(&victim.name, &victim.server, request) {
+            // A busy node has done nothing, although its status is 503.
+            Err(error @ ClientError::Rejected { code: Some(Code::Busy), .. }) => Err(error),
             // The node may fail before its response arrives. A node that forwards the request then
             // returns 503.
             Ok(_)

@@ -55,7 +55,7 @@ pub(super) enum DrillEnd {
     Completed,
     /// The user has pressed Ctrl-C.
     Interrupted,
-    /// The cluster did not get ready for a fault, or did not recover from it.
+    /// A fault could not be injected, or the cluster did not recover from it.
     Stuck {
         /// The number of that fault, from 1.
         iteration: u32,
@@ -70,6 +70,9 @@ pub(super) enum StuckCause {
     Unstable,
     #[display("{voter} did not take over as the leader: {cause}")]
     NoTransfer { voter: NodeName, cause: String },
+    /// The fault could not be injected, or could not be ended.
+    #[display("{cause}")]
+    FaultFailed { cause: String },
     #[display("{_0}")]
     Unrecovered(Recovery),
 }
@@ -154,7 +157,15 @@ impl<'a> Drill<'a> {
             let Some(status) = settled else {
                 return Ok(self.end_early(index, StuckCause::Unstable));
             };
-            let IterationOutcome { report, recovery } = self.failover(kind, &status)?;
+            let IterationOutcome { report, recovery } = match self.failover(kind, &status) {
+                Ok(outcome) => outcome,
+                Err(error) if iterations.is_empty() => return Err(error),
+                // The earlier faults may have lost a record, so the drill must go on to its checks.
+                Err(error) => {
+                    let cause = StuckCause::FaultFailed { cause: error.to_string() };
+                    return Ok(self.end_early(index, cause));
+                }
+            };
             // A fault explains at most one election. Any further one has replaced a healthy leader.
             self.expected_elections += self.leaders.leaders_after(status.term).min(1);
             (hooks.iteration)(index, &report);
@@ -199,8 +210,8 @@ impl<'a> Drill<'a> {
         taken_over.ok_or_else(|| StuckCause::NoTransfer { voter: voter.id.clone(), cause })
     }
 
-    /// Returns the end of a drill that cannot go on. Ctrl-C ends each wait, so after it an
-    /// obstacle says nothing about the cluster.
+    /// Returns the end of a drill that cannot go on. Ctrl-C ends the load and most waits, so after
+    /// it an obstacle may say nothing about the cluster.
     fn end_early(&self, iteration: u32, cause: StuckCause) -> DrillEnd {
         if self.interrupt.graceful.is_triggered() {
             DrillEnd::Interrupted

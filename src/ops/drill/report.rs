@@ -125,7 +125,8 @@ pub enum Verdict {
     Interrupted,
     /// See [`RequestCounts::has_too_many_failures`].
     RequestsFailed,
-    /// The cluster did not recover from a fault, or its records could not be checked.
+    /// A fault could not be injected, the cluster did not recover from one, or its records could not
+    /// be checked.
     Unfinished,
     /// A record was lost or duplicated, a history is not linearizable, or a term had two leaders.
     Unsafe,

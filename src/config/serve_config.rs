@@ -17,9 +17,11 @@ use crate::timings::Timings;
 /// What a start does. `start::decide` chooses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// The node is a member already. A node list or `--join` only adds addresses. A start that is
-    /// refused because there is no node has this value too, so that `--print-config` still works.
+    /// The node is a member already. A node list or `--join` only adds addresses.
     Resume,
+    /// The directory has no member, and no flag says how to make one. Such a start is refused, but
+    /// `--print-config` still works.
+    NoNode,
     /// It is a member that runs without its cluster, so that the user can look into its data. It
     /// opens no Raft port, and the machine does not remember this start.
     Isolated,

@@ -49,7 +49,7 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
     }
     let refusal = if flags.node.data_dir.is_none() && survey.user.dirs.nodes.is_none() {
         Some(Refusal::NoHome)
-    } else if start == Start::Resume && !stored.has_member() {
+    } else if start == Start::NoNode {
         let is_default = stored.dir.parent() == survey.user.dirs.nodes.as_deref();
         let has_service = survey.package.as_ref().is_some_and(|it| !it.nodes.is_empty());
         let way_back = if survey.user.dirs.is_sudo && is_default && !has_service {
@@ -203,6 +203,8 @@ fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Resul
     if let Some(invitation) = &node.invitation {
         Ok(Start::Invited(invitation.clone()))
     } else if stored.has_member() && !has_join && node.lists_only_itself_on_loopback(id) {
+        // A list with only this node on loopback is the documented way to look into a member's data
+        // (docs/operate.md, "A node with old data").
         Ok(Start::Isolated)
     } else if stored.has_member() {
         Ok(Start::Resume)
@@ -215,8 +217,7 @@ fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Resul
     } else if node.init || node.nodes.is_some() {
         Ok(Start::Init)
     } else {
-        // `decide` notices that there is nothing to resume.
-        Ok(Start::Resume)
+        Ok(Start::NoNode)
     }
 }
 
@@ -243,9 +244,10 @@ fn check_start_without_addresses(id: &NodeName, stored: &Stored) -> Result<()> {
     if stored.history == PeerHistory::NotSaved {
         return Err(Refusal::PeersNotSaved { id, dir });
     }
-    let has_peers = stored.settings.member().is_some_and(|saved| !saved.members.is_empty());
     match &stored.original {
-        Some(original) if has_peers => Err(Refusal::Copy { id, dir, original: original.clone() }),
+        Some(original) if stored.settings.has_peers() => {
+            Err(Refusal::Copy { id, dir, original: original.clone() })
+        }
         _ => Ok(()),
     }
 }

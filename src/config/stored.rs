@@ -233,6 +233,11 @@ impl StoredSettings {
             Self::Corrupt(_) | Self::Unreadable => None,
         }
     }
+
+    /// Returns true if the node has saved the address of another member.
+    pub fn has_peers(&self) -> bool {
+        self.member().is_some_and(|saved| !saved.members.is_empty())
+    }
 }
 
 impl Stored {

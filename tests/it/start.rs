@@ -178,6 +178,7 @@ impl Home {
                 let dir = &config.data_dir;
                 let action = match config.start {
                     Start::Resume => "resumes",
+                    Start::NoNode => "STARTS WITHOUT A NODE",
                     Start::Isolated => "runs in isolation",
                     Start::Init => "BEGINS A LEDGER",
                     Start::Form => "waits for its list",

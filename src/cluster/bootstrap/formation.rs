@@ -51,6 +51,18 @@ struct PeerDiscovery<'a> {
     refusal: Option<String>,
 }
 
+/// The result of one attempt to found a cluster, or to enter one.
+enum Attempt {
+    Succeeded(MemberIdentity),
+    /// The last node has just started, and the others need a moment to find it.
+    TooEarly,
+    /// `warning` says what the node waits for.
+    Waiting {
+        warning: String,
+    },
+    Refused(PeerError),
+}
+
 /// Logs the discovered peers, and the failed attempts to reach the others.
 struct ProgressLog {
     discovered: BTreeSet<NodeName>,
@@ -114,9 +126,14 @@ impl Bootstrap {
             (Some(config), _) => self.adopt(config).await,
             (None, Start::Init) => self.found(Vec::new()).await,
             (None, Start::Form) => self.run_with_peers().await,
-            (None, Start::Invited(_) | Start::JoinWithSecret | Start::Resume | Start::Isolated) => {
-                self.join_contacts().await
-            }
+            (
+                None,
+                Start::Invited(_)
+                | Start::JoinWithSecret
+                | Start::Resume
+                | Start::NoNode
+                | Start::Isolated,
+            ) => self.join_contacts().await,
         };
         self.warnings.clear(BOOTSTRAP_WARNING);
         self.refusal.clear();
@@ -160,9 +177,7 @@ impl Bootstrap {
     async fn run_with_peers(&self) -> Result<MemberIdentity, BootstrapError> {
         let peers = &self.config.peers;
         tracing::info!(peers = peers.len(), "looking for a cluster, or for all nodes to form one");
-        let first = peers.iter().map(|peer| &peer.name).fold(&self.config.id, Ord::min);
         let nodes = peers.len() + 1;
-        let own_digest = self.hello().instance_digest;
         let started = clock::now();
         let mut progress = ProgressLog::new();
         let mut last_incomplete = started;
@@ -176,47 +191,76 @@ impl Bootstrap {
             } else if !present.is_empty() && members.is_empty() {
                 self.refusal.clear();
             }
-            let warning = if members.is_empty() {
-                let founder = present.iter().find(|hello| hello.name == *first);
-                *self.awaits.lock() = founder.map(|hello| hello.instance_digest);
-                let votes = 1 + present.iter().filter(|it| it.awaits == Some(own_digest)).count();
-                if *first == self.config.id && votes >= votes_needed(nodes) {
-                    return self.found(present).await;
-                }
+            let attempt = if members.is_empty() {
                 if !missing.is_empty() {
                     last_incomplete = clock::now();
-                } else if last_incomplete.elapsed() < WARN_AFTER {
-                    // The last node has just started, and the others need a moment to find it.
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    continue;
                 }
-                waiting_warning(&missing, peers, first)
+                self.try_found(present, &missing, last_incomplete).await?
             } else {
-                *self.awaits.lock() = None;
-                match self.enter(&members).await {
-                    Err(BootstrapError::Peer(error)) if error.is_refusal() => {
-                        self.refusal.set(error);
-                        self.warnings.clear(BOOTSTRAP_WARNING);
-                        tokio::time::sleep(REFUSED_INTERVAL).await;
-                        continue;
+                self.try_enter(&members).await?
+            };
+            let delay = match attempt {
+                Attempt::Succeeded(identity) => return Ok(identity),
+                Attempt::TooEarly => POLL_INTERVAL,
+                Attempt::Waiting { warning } => {
+                    if started.elapsed() >= WARN_AFTER {
+                        self.warnings.set(BOOTSTRAP_WARNING, warning);
                     }
-                    // Show the reason: usually, an operator must fix something.
-                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason,
-                    Err(cause @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
-                        tracing::debug!(%cause, "could not join yet");
-                        format!(
-                            "this node joins the cluster of {} as soon as that cluster has a \
-                             leader, which needs a majority of its members",
-                            members.iter().map(|member| &member.name).join(", ")
-                        )
-                    }
-                    result => return result,
+                    POLL_INTERVAL
+                }
+                Attempt::Refused(error) => {
+                    self.refusal.set(error);
+                    self.warnings.clear(BOOTSTRAP_WARNING);
+                    REFUSED_INTERVAL
                 }
             };
-            if started.elapsed() >= WARN_AFTER {
-                self.warnings.set(BOOTSTRAP_WARNING, warning);
+            tokio::time::sleep(delay).await;
+        }
+    }
+
+    /// Founds the cluster if this node has the first name of the list, and enough of the `present`
+    /// nodes wait for it. `last_incomplete` is when a node of the list was last missing.
+    async fn try_found(
+        &self,
+        present: Vec<HelloResponse>,
+        missing: &BTreeMap<NodeName, Option<String>>,
+        last_incomplete: clock::Instant,
+    ) -> Result<Attempt, BootstrapError> {
+        let peers = &self.config.peers;
+        let first = peers.iter().map(|peer| &peer.name).fold(&self.config.id, Ord::min);
+        let founder = present.iter().find(|hello| hello.name == *first);
+        *self.awaits.lock() = founder.map(|hello| hello.instance_digest);
+        let own_digest = self.hello().instance_digest;
+        let votes = 1 + present.iter().filter(|it| it.awaits == Some(own_digest)).count();
+        if *first == self.config.id && votes >= votes_needed(peers.len() + 1) {
+            Ok(Attempt::Succeeded(self.found(present).await?))
+        } else if missing.is_empty() && last_incomplete.elapsed() < WARN_AFTER {
+            Ok(Attempt::TooEarly)
+        } else {
+            Ok(Attempt::Waiting { warning: waiting_warning(missing, peers, first) })
+        }
+    }
+
+    /// Like [`Self::enter`], but fails only if a later attempt cannot help.
+    async fn try_enter(&self, members: &[&PeerConfig]) -> Result<Attempt, BootstrapError> {
+        *self.awaits.lock() = None;
+        match self.enter(members).await {
+            Ok(identity) => Ok(Attempt::Succeeded(identity)),
+            Err(BootstrapError::Peer(error)) if error.is_refusal() => Ok(Attempt::Refused(error)),
+            // Show the reason: usually, an operator must fix something.
+            Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => {
+                Ok(Attempt::Waiting { warning: reason })
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            Err(cause @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
+                tracing::debug!(%cause, "could not join yet");
+                let warning = format!(
+                    "this node joins the cluster of {} as soon as that cluster has a leader, which \
+                     needs a majority of its members",
+                    members.iter().map(|member| &member.name).join(", ")
+                );
+                Ok(Attempt::Waiting { warning })
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -303,8 +303,8 @@ impl Node {
         cover: Bytes,
         credentials: NodeCredentials,
     ) -> Result<(Self, Arc<dyn Store>), OpenError> {
-        // Open the ports first: a port in use is the most common mistake, and nothing has been
-        // written yet.
+        // Open the ports first: a port in use is the most common mistake, and so far only the
+        // directory and its identity have been written.
         let port_error = |error| OpenError::BeforeStore(NodeError::Listen(error));
         let raft_listener = if config.has_raft_port() {
             let listening = net::listen(config.raft_listen, "Raft port");
@@ -392,9 +392,11 @@ impl Node {
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
-        let listen_error = self.serve_ports(routes, operator, &publisher, stats, pause, config);
+        let listen_error =
+            self.start_tasks_and_ports(routes, operator, &publisher, stats, pause, config);
 
-        // The node now runs, until it is stopped or fails.
+        // The node now runs, until it is stopped or fails. This calls `Replica::run`, which forms or
+        // joins the cluster, and then runs Raft.
         let result = tokio::select! {
             result = missing_files::run_replica(&replica, stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
@@ -418,9 +420,9 @@ impl Node {
         replica.shutdown().await.and(result)
     }
 
-    /// Starts serving both ports. The returned receiver gets the error if the client port could not
-    /// be opened.
-    fn serve_ports(
+    /// Starts the failure detector and the other background tasks, and serves both ports. The
+    /// returned receiver gets the error if the client port could not be opened.
+    fn start_tasks_and_ports(
         self,
         mut routes: Routes,
         admin: AdminHandle,

@@ -21,8 +21,7 @@ pub enum Redundancy {
 
 /// Returns the redundancy of the node with `config`, which has saved these `settings`.
 pub fn redundancy(config: &ServeConfig, settings: &StoredSettings) -> Redundancy {
-    let has_saved_peers = settings.member().is_some_and(|saved| !saved.members.is_empty());
-    if config.has_raft_port() && (has_saved_peers || config.contacts().next().is_some()) {
+    if config.has_raft_port() && (settings.has_peers() || config.contacts().next().is_some()) {
         Redundancy::Peers
     } else {
         Redundancy::OnlyCopy

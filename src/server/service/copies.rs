@@ -103,7 +103,8 @@ impl LedgerCopies {
     /// its image can tell.
     pub fn recorded_parents(&self, sha256: Digest) -> Result<Option<Vec<Parent>>, StoreError> {
         match self.copy_of(sha256)? {
-            // Only the first copy of a file needs a search.
+            // Only the first copy of a file needs a search. If its node lacked the memory for that,
+            // it has warned the sender, and all copies of the file have no parents.
             Some(sibling) => Ok(Some(sibling.parents().to_vec())),
             None if self.has_copies() => Ok(None),
             None => Ok(Some(Vec::new())),

@@ -128,7 +128,7 @@ describe("three nodes", () => {
 
       await page.fill("#extract-pass", "wrong horse");
       await page.click("#extract-form button[type=submit]");
-      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*passphrase/);
+      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*passphrase.*marked copy, the Trace view/);
       assert.ok(await page.isVisible("#extract-outcome .message.bad"));
 
       await show(page, "trace");

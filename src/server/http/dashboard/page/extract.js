@@ -24,12 +24,18 @@ async function preview(blob, type) {
   return h("pre", { id: "extracted-text", tabindex: 0 }, blob.size > TEXT_SHOWN_BYTES_MAX ? `${text}\n…` : text);
 }
 
+/** Throws `error` again. If the image has no secret, adds the same hint as the command. */
+function suggestTrace(error) {
+  if (error.code === "no_payload") error.message += ". If this image is a marked copy, the Trace view reads its watermark";
+  throw error;
+}
+
 async function extract({ signal, progress, show }) {
   progress("Extracting the secret…");
   const body = new FormData();
   body.set("file", stego.file);
   if (form.elements.passphrase.value) body.set("passphrase", form.elements.passphrase.value);
-  const response = await request("/api/v1/extract", { method: "POST", body, signal, headers: { Accept: "application/octet-stream" } });
+  const response = await request("/api/v1/extract", { method: "POST", body, signal, headers: { Accept: "application/octet-stream" } }).catch(suggestTrace);
   const blob = new Blob([await response.blob()], { type: "application/octet-stream" });
   const type = (response.headers.get("x-recovered-mime") ?? blob.type).split(";")[0].trim();
   const encodedName = /filename\*=UTF-8''(.+)$/.exec(response.headers.get("content-disposition") ?? "")?.[1];

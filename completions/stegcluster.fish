@@ -97,7 +97,7 @@ freeze\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l freeze-for -d 'With --signal freeze: the time until the leader resumes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l timeout -d 'How long to wait for the new leader, and with --wait for the old one' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l wait -d 'Restart the old leader if nothing else does, and wait until it is up to date'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if the other nodes have no quorum without the leader, and so cannot store records'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if the other nodes have no quorum (more than half of the voting nodes) without the leader, and so cannot store records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
@@ -183,7 +183,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s y -l yes -d 'Skip the confirmation prompt'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if the other nodes have no quorum without the leader, so that the cluster cannot store records while the leader is down'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if the other nodes have no quorum (more than half of the voting nodes) without the leader, so that the cluster cannot store records while the leader is down'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the steps of each failover, the medians, and the checks'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -237,7 +237,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even those that this machine remembers from `mark`'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
@@ -258,14 +258,14 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print a line of JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l for -d 'The recipient\'s whole name; case does not matter' -r
@@ -284,7 +284,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum. That node may lack the newest changes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
@@ -292,7 +292,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "create" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
@@ -302,7 +302,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum. That node may lack the newest records'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l head -d 'Also check the backup against this head, a hash that you saved earlier' -r

@@ -157,3 +157,5 @@ echo "  stegcluster status"
 echo "  stegcluster kill-leader --wait"
 echo "  stegcluster bench --clients 20 --reqs 200"
 echo "  stegcluster failover-drill --iterations 5"
+echo
+echo "The drill asks before it kills a leader. Answer with y."

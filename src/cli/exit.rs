@@ -136,7 +136,7 @@ const USAGE_ERROR: CodeDoc = (USAGE, "usage error");
 const COMMON_CODES: [CodeDoc; 3] = [(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR];
 const CLUSTER_CODES: [CodeDoc; 2] = [
     (UNREACHABLE, "no node responds"),
-    (NO_QUORUM, "the nodes have no quorum, or belong to different clusters"),
+    (NO_QUORUM, "too few nodes reach each other (no quorum), or they belong to different clusters"),
 ];
 
 /// Returns the exit codes of `command`, in ascending order. `top` is the top-level subcommand that
@@ -183,7 +183,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
         "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not")],
         "kill-leader" => &[
             (OK, "a new leader took over"),
-            (FAILED, "no new leader in time, none to kill, or the quorum would be lost"),
+            (FAILED, "no new leader in time, none to kill, or too few nodes would be left"),
         ],
         "transfer-leader" => &[
             (OK, "leadership was transferred, or the node given with --to leads already"),
@@ -202,7 +202,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             ),
             (
                 NEGATIVE,
-                "no record was lost, but 1 % or more of the requests failed, or the cluster did not recover",
+                "no loss was found, but 1 % or more of the requests failed, or the drill could not be completed",
             ),
         ],
         "members" => &[(FAILED, "rejected or timed out")],
@@ -215,7 +215,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "an image could not be read, marked or written, or there was none"),
         ],
         "trace" => &[
-            (OK, "every image is proved to come from a record"),
+            (OK, "every image was traced to a record"),
             (FAILED, "a file could not be used"),
             (NEGATIVE, "an image has only a lead, or no match"),
         ],

@@ -43,8 +43,9 @@ const RESULTS: &str = "Result options";
 /// if no cluster is configured or running.
 ///
 /// By default, run this command on the machine of a member, as root or as the user who runs that
-/// node. If the nodes were started with `serve --tokens`, it works from any machine. It then needs
-/// an admin token, and either HTTPS or the addresses of all members in --servers.
+/// node. If the nodes were started with `serve --tokens FILE`, it works from any machine. It then
+/// needs a token with the role admin from that file, and either HTTPS or the addresses of all
+/// members in --servers.
 ///
 /// The drill injects the faults in --faults in turn. Between two faults, it makes another node the
 /// leader, so that each voting node gets its turn to fail. At the end, it reads its test records
@@ -78,8 +79,8 @@ pub struct FailoverDrillArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
-    /// Proceed even if the other nodes have no quorum without the leader, so that the cluster
-    /// cannot store records while the leader is down
+    /// Proceed even if the other nodes have no quorum (more than half of the voting nodes) without
+    /// the leader, so that the cluster cannot store records while the leader is down
     #[arg(long, help_heading = FAULTS, hide_short_help = true)]
     allow_outage: bool,
     /// Also show the steps of each failover, the medians, and the checks
@@ -135,10 +136,10 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     };
     let report = &outcome.report;
     print(&render(report, args.verbose));
+    // After Ctrl-C, `Command::run` replaces each of these codes but `FAILED` with 130.
     let mut code = match report.verdict {
         Verdict::Unsafe => exit::FAILED,
         Verdict::RequestsFailed | Verdict::Unfinished => exit::NEGATIVE,
-        // After Ctrl-C, `Command::run` replaces this code with 130.
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
     if code != exit::OK {

@@ -40,8 +40,9 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// output says how to start it.
 ///
 /// By default, run this command on the machine of a member, as root or as the user who runs that
-/// node. If the nodes were started with `serve --tokens`, it works from any machine. It then needs
-/// an admin token, and either HTTPS or the addresses of all members in --servers.
+/// node. If the nodes were started with `serve --tokens FILE`, it works from any machine. It then
+/// needs a token with the role admin from that file, and either HTTPS or the addresses of all
+/// members in --servers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -59,8 +60,8 @@ pub struct KillLeaderArgs {
     /// Restart the old leader if nothing else does, and wait until it is up to date
     #[arg(long)]
     wait: bool,
-    /// Proceed even if the other nodes have no quorum without the leader, and so cannot store
-    /// records
+    /// Proceed even if the other nodes have no quorum (more than half of the voting nodes) without
+    /// the leader, and so cannot store records
     #[arg(long)]
     allow_outage: bool,
     /// With --signal freeze: the time until the leader resumes

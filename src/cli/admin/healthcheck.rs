@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Check that the node on this host serves requests
 ///
-/// The check passes if the node is a voting member, is up to date, and reaches a quorum (more than
+/// The check passes if the node is a member, is up to date, and reaches a quorum (more than
 /// half of the voting nodes). It sends an HTTP request for the path /readyz, which needs no token.
 /// The container image uses this command, with --solo, as its health check. To check the whole
 /// cluster, use `status`.

@@ -41,8 +41,9 @@ use crate::output::{self, term};
 /// others have no vote.
 ///
 /// Run these commands on the machine of a member. `stegcluster status` lists the members. To
-/// replace a member, invite or add the new node, and then remove the old node. If the old node is
-/// down, remove it first.
+/// replace a member under the same name, stop it, and invite that name again. Do not remove it
+/// afterwards. If the new node has another name, invite or add it, and then remove the old node. If
+/// the old node is down, remove it first.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -224,8 +225,12 @@ fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
     // A terminal wraps long lines, and would not show where one ends.
     let end = if term::columns().is_some() { "\n\n" } else { "\n" };
     invitations.iter().for_each(|invited| output::print(&format!("{}{end}", invited.command)));
+    let task = match invitations {
+        [_] => "run this line on the machine that you invite",
+        _ => "run each line on a different machine",
+    };
     output::eprint(&format!(
-        "run each line on another machine. It works once, within {}; until then, keep it secret",
+        "{task}. A line works once, within {}. Keep it secret until it has been used",
         humantime::format_duration(validity)
     ));
     if Runner::current() == Runner::Systemd {

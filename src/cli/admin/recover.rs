@@ -308,8 +308,9 @@ fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
     let mut steps = vec![format!("- copy the directory to {}", backup.escaped())];
     if unapplied > 0 {
         steps.push(format!(
-            "- apply the last {unapplied} entries of the log to the ledger, \
-             although the lost nodes may not have agreed to them"
+            "- apply the end of the log ({}) to the ledger, although the lost nodes may not have \
+             agreed to it",
+            counted(unapplied, "entry")
         ));
     }
     steps.push(format!("- make {node} the only member of a new cluster"));

@@ -113,7 +113,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             });
             output::json_line(Some(image), Some(&target), &fields)?
         } else {
-            summary(&extracted.bytes, is_encrypted, &target)
+            summary(&extracted.bytes, is_encrypted, destination)
         };
         output::print(&text);
         warnings.iter().for_each(|warning| output::warn(image, &warning_text(warning)));
@@ -160,9 +160,9 @@ impl Key {
 }
 
 /// Tells the receiver what was written.
-fn summary(secret: &[u8], is_encrypted: bool, target: &Path) -> String {
+fn summary(secret: &[u8], is_encrypted: bool, target: &Destination) -> String {
     let mime = sniff_mime(secret);
-    let mut text = format!("{} bytes ({mime}) written to {}", secret.len(), target.escaped());
+    let mut text = format!("{} bytes ({mime}) written to {}", secret.len(), target.describe());
     if mime == "application/x-tar" {
         text += "; list it with `tar tvf` before you unpack it";
     }

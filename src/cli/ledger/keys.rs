@@ -37,8 +37,8 @@ enum KeysCommand {
     List {
         #[command(flatten)]
         common: CommonArgs,
-        /// Read from the first node that responds, even without a quorum. That node may lack the
-        /// newest changes
+        /// Read from the first node that responds, even without a quorum (more than half of the
+        /// voting nodes). That node may lack the newest changes
         #[arg(long)]
         stale: bool,
     },

@@ -68,8 +68,8 @@ enum RecordsCommand {
         /// The record's id, or its last 12 characters, as the dashboard shows them
         #[arg(value_name = "ID", value_parser = |text: &str| text.trim_start_matches('…').parse::<RecordId>())]
         id: RecordId,
-        /// Read from the first node that responds, even without a quorum. That node may lack the
-        /// newest changes
+        /// Read from the first node that responds, even without a quorum (more than half of the
+        /// voting nodes). That node may lack the newest changes
         #[arg(long)]
         stale: bool,
         /// Print a line of JSON instead of text
@@ -96,8 +96,8 @@ struct ScanArgs {
     /// Continue a listing after the record with this id
     #[arg(long, value_name = "ID")]
     after: Option<RecordId>,
-    /// Read from the first node that responds, even without a quorum. That node may lack the newest
-    /// changes
+    /// Read from the first node that responds, even without a quorum (more than half of the
+    /// voting nodes). That node may lack the newest changes
     #[arg(long)]
     stale: bool,
 }

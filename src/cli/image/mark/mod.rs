@@ -78,9 +78,10 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// copy is made.
 ///
 /// By default, copies keep this metadata of the image: the colour profile, the author's credit, the
-/// caption, the keywords, the date, and any terms of use, such as a licence or an earliest date of
-/// publication. They lose the GPS position, the camera settings, and embedded preview images, which
-/// would have no watermark. A RAW file is skipped if its JPEG is among the images.
+/// caption, the keywords, the date, and any terms of use, such as a licence or instructions. They
+/// lose IPTC's release date, so write an embargo into the instructions. They also lose the GPS
+/// position, the camera settings, and embedded preview images, which would have no watermark. A RAW
+/// file is skipped if its JPEG is among the images.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal
@@ -424,7 +425,8 @@ impl Marker<'_> {
     fn record_of_copy(&self, sha256: Digest) -> Result<Option<RecordView>> {
         // One server has the records of the copies that it has made, and a stale read of them needs no
         // quorum. Of several servers, another one may have made the copy. If a stale read misses a
-        // record, the file counts as unknown, and is neither kept nor overwritten.
+        // record, an existing target counts as unknown, and is neither kept nor overwritten. An input
+        // is marked, and the node then warns that it is a copy.
         let has_one_server = self.client.servers().len() == 1;
         let consistency =
             if has_one_server { Consistency::Stale } else { Consistency::Linearizable };

@@ -36,8 +36,9 @@ use crate::output::destination::Destination;
 ///
 /// `trace` looks for your marked images in the file, which may be a screenshot that shows several.
 /// It compares the watermark with each copy in the ledger, the cluster's database of who got which
-/// copy. If it can prove which copy the image comes from, it names the recipient. This does not
-/// prove who leaked it. Weaker evidence is labelled as a "lead": a hint, which is not proof.
+/// copy. If the evidence for one copy is strong enough, it names that copy's recipient. This does
+/// not prove who leaked it: anybody who has the copy, or a published version of it, can forge such
+/// a leak. Weaker evidence is labelled as a "lead", which is only a hint.
 ///
 /// Your unmarked original helps to trace leaks that are small, photographed from a screen, or
 /// heavily edited. `trace` searches the originals from which `stegcluster mark` has made copies on
@@ -83,14 +84,15 @@ pub struct TraceArgs {
     /// Write the evidence for one image as a self-contained web page
     ///
     /// The page shows the image, the scores with the recipients' names, and the records. With
-    /// --original, it also contains a small version of the original, which has no watermark.
+    /// --original, it also contains a small version of the original, which has no watermark. An
+    /// original that `trace` has found by itself is never put into the page.
     #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
     /// Overwrite an existing report
     #[arg(long, short, requires = "report")]
     force: bool,
-    /// Read from the first node that responds, even without a quorum. That node may lack the newest
-    /// changes
+    /// Read from the first node that responds, even without a quorum (more than half of the
+    /// voting nodes). That node may lack the newest changes
     #[arg(long)]
     stale: bool,
     /// Print a line of JSON for each image

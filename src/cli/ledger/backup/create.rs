@@ -27,7 +27,8 @@ use crate::output::destination::Destination;
 /// Back up the ledger and the watermark keys to a file
 ///
 /// The ledger is the cluster's database, with a record of who got each marked copy. The cluster
-/// stays online during the backup. Run this on the machine of a member, or with an admin token.
+/// stays online during the backup. Run this on the machine of a member. On another machine, it
+/// needs a token with the role admin, from the file of `serve --tokens`.
 ///
 /// The watermark keys in the backup are encrypted with the cluster's secret, so keep that secret
 /// too. It is the file cluster.secret in a node's data directory, unless you gave `serve` a
@@ -58,8 +59,8 @@ pub struct CreateArgs {
     /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Save the ledger of the first node that responds, even without a quorum. That node may lack
-    /// the newest records
+    /// Save the ledger of the first node that responds, even without a quorum (more than half of
+    /// the voting nodes). That node may lack the newest records
     #[arg(long)]
     stale: bool,
     /// Print JSON instead of text

@@ -9,6 +9,8 @@ mod verify;
 use crate::exit;
 
 /// Create, verify or restore a backup of the ledger
+///
+/// The ledger is the cluster's database, with a record of who got each marked copy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup create --out ledger.jsonl

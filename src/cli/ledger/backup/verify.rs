@@ -21,6 +21,8 @@ use crate::{files, output};
 
 /// Verify that a backup is unchanged and can be restored
 ///
+/// A backup holds the ledger: the cluster's database, with a record of who got each marked copy.
+///
 /// Works without a server. Without flags, this finds accidental damage. But somebody who changes
 /// the file on purpose can recompute all hashes in it. To detect that, add --head and
 /// --cluster-secret-file. The head is the hash that `backup create` has printed. To check an image,

@@ -1,7 +1,7 @@
 //! A client's socket, whose writes go on as soon as a slow client has read a little.
 //!
-//! Linux reports a full socket as writable again only after much of its buffer is free, which can
-//! be a megabyte. A client that reads slowly would then look as if it had stalled. The kernel
+//! Linux reports a full socket as writable again only after half of its unsent bytes have left,
+//! which can be 256 KiB. A client that reads slowly would then look as if it had stalled. The kernel
 //! accepts more bytes long before that, so this socket tries a blocked write again by itself.
 
 use std::io::{self, IoSlice};

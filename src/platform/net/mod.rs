@@ -137,14 +137,21 @@ fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> 
 /// Makes the kernel take further bytes only when it has sent most of the earlier ones. It would
 /// otherwise keep megabytes for each slow client, which do not count towards `memory_mib`.
 #[cfg(all(target_os = "linux", not(feature = "simulation")))]
-fn limit_unsent_bytes(stream: &TcpStream) -> io::Result<()> {
-    const UNSENT_BYTES_MAX: u32 = 32 * 1024;
-    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
+fn limit_unsent_bytes(stream: &TcpStream, client: SocketAddr) -> io::Result<()> {
+    const VISITOR_BYTES_MAX: u32 = 32 * 1024;
+    /// Within one machine, the wake-up for each part costs more than sending it. Tuned on `bench`,
+    /// whose responses have 450 kB.
+    const OWN_MACHINE_BYTES_MAX: u32 = 512 * 1024;
+    let bytes_max = match serve::remote_address(client, stream.local_addr()?) {
+        Some(_) => VISITOR_BYTES_MAX,
+        None => OWN_MACHINE_BYTES_MAX,
+    };
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes_max)
 }
 
 /// Other systems have small send buffers.
 #[cfg(any(not(target_os = "linux"), feature = "simulation"))]
-fn limit_unsent_bytes(_stream: &TcpStream) -> io::Result<()> {
+fn limit_unsent_bytes(_stream: &TcpStream, _client: SocketAddr) -> io::Result<()> {
     Ok(())
 }
 

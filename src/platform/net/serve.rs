@@ -147,7 +147,7 @@ pub async fn serve<F, S, B>(
         let admitted = limiter.acquire(remote);
         let visitor_runtime = remote.and(port.limits.visitor_runtime.clone());
         let stream = match &visitor_runtime {
-            Some(runtime) => prepare_for_visitor(stream, client, runtime),
+            Some(runtime) => super::move_to_runtime(stream, runtime),
             None => Ok(stream),
         };
         let Ok(stream) = stream else { return };
@@ -193,19 +193,6 @@ pub async fn serve<F, S, B>(
     port.closing.cancel();
     connections.close();
     connections.wait().await;
-}
-
-/// Limits a visitor's send buffer, and moves its connection to the visitors' `runtime`. The own
-/// machine keeps the large buffer, because a small one would slow its responses.
-fn prepare_for_visitor(
-    stream: TcpStream,
-    client: SocketAddr,
-    runtime: &Handle,
-) -> std::io::Result<TcpStream> {
-    if let Err(error) = super::limit_unsent_bytes(&stream) {
-        tracing::debug!(%client, cause = %error, "the send buffer cannot be limited");
-    }
-    super::move_to_runtime(stream, runtime)
 }
 
 /// The body of a response, with the response's [`WriteGuard`].
@@ -341,6 +328,11 @@ impl Port {
     async fn handshake(&self, stream: TcpStream, client: SocketAddr) -> Option<EstablishedConn> {
         if let Err(error) = super::limit_silence(&stream, self.silence_max()) {
             tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
+        }
+        if matches!(self.security, PortSecurity::Clients(_))
+            && let Err(error) = super::limit_unsent_bytes(&stream, client)
+        {
+            tracing::debug!(%client, cause = %error, "the send buffer cannot be limited");
         }
         let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {

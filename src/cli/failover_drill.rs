@@ -52,9 +52,10 @@ const RESULTS: &str = "Result options";
 /// from every node, checks that no read returned an outdated or changed record, and deletes the
 /// records. Ctrl-C stops the drill early, with a report.
 ///
-/// The drill fails if a record is lost, if the cluster does not recover, or if 1 % or more of its
-/// requests fail. It then saves its evidence in the current directory. A slow election alone does
-/// not fail the drill, because its duration depends on the machine.
+/// The drill fails if a record is lost, if a fault cannot be injected, if the cluster does not
+/// recover, or if 1 % or more of its requests fail. It then saves its evidence in the current
+/// directory. A slow election alone does not fail the drill, because its duration depends on the
+/// machine.
 ///
 /// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
 /// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).

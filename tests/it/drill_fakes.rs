@@ -42,6 +42,8 @@ enum Bug {
     LostResponse,
     /// After the first election, the nodes are too busy to accept a fault.
     Busy,
+    /// The nodes are too busy to end an isolation.
+    StaysIsolated,
     /// No write succeeds after an election.
     NoWrites,
     /// Each election takes two terms.
@@ -126,6 +128,7 @@ impl FakeCluster {
         let mut state = self.state.lock();
         let ok = |value: serde_json::Value| (200, value.to_string().into_bytes());
         let missing = (404, br#"{"error":"no such record","code":"not_found"}"#.to_vec());
+        let busy = (503, br#"{"error":"the queue is full","code":"busy"}"#.to_vec());
         if number == 2 && path.contains("/records/") && state.records.len() > 100 {
             state.exercised.trigger();
         }
@@ -136,9 +139,7 @@ impl FakeCluster {
                 state.elect_next();
                 ok(json!({"node": name(number), "done": "transferred leadership"}))
             }
-            "/admin/faults" if self.bug == Bug::Busy && !state.elections.is_empty() => {
-                (503, br#"{"error":"the queue is full","code":"busy"}"#.to_vec())
-            }
+            "/admin/faults" if self.bug == Bug::Busy && !state.elections.is_empty() => busy,
             "/admin/faults" => {
                 state.stop_requested[number] = Some(clock::now());
                 if state.leader == number {
@@ -149,6 +150,7 @@ impl FakeCluster {
                 }
                 ok(json!({"node": name(number), "done": "stopping"}))
             }
+            "/admin/faults/end" if self.bug == Bug::StaysIsolated => busy,
             "/admin/faults/end" => ok(json!({"node": name(number), "done": "restored"})),
             "/api/v1/embed" => {
                 let image = format!("image of {key}").into_bytes();
@@ -367,6 +369,17 @@ fn rejected_fault_ends_the_drill_but_the_records_of_earlier_faults_are_checked()
     assert_eq!((report.iterations.len(), report.verdict), (1, Verdict::Unfinished), "{summary:#?}");
     let reason = summary.unfinished.as_ref().unwrap();
     assert!(reason.contains("iteration 2") && reason.contains("the queue is full"), "{reason}");
+    assert!(summary.acked > 0 && summary.lost == 0, "{summary:#?}");
+}
+
+#[test]
+fn isolation_that_cannot_be_ended_is_reported_and_the_records_are_checked() {
+    let plan = DrillPlan { failover_timeout: Duration::from_secs(3), ..plan(FaultKind::Isolate) };
+    let report = drill_with(Bug::StaysIsolated, plan).report;
+    let summary = &report.summary;
+    assert_eq!((report.iterations.len(), report.verdict), (1, Verdict::Unfinished), "{summary:#?}");
+    let reason = summary.unfinished.as_ref().unwrap();
+    assert!(reason.contains("the end of its isolation"), "{reason}");
     assert!(summary.acked > 0 && summary.lost == 0, "{summary:#?}");
 }
 

@@ -6,7 +6,6 @@ use stegcluster_api::admin::{FailRequest, FaultAction, TransferRequest};
 use stegcluster_api::cluster::{ClusterStatus, Role};
 use stegcluster_api::failover::Timeline;
 use stegcluster_api::ident::{NodeName, Term};
-use stegcluster_api::problem::Code;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::FaultKind;
@@ -119,12 +118,7 @@ impl Drill<'_> {
             self.await_load();
         }
         // An isolation must end whether the failover has succeeded or not.
-        if kind == FaultKind::Isolate {
-            // A new client works even after a second Ctrl-C.
-            let servers = self.client.servers().clone();
-            let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
-            client.restore(&victim.name, &victim.server).map_err(DrillError::Fault)?;
-        }
+        let is_connected = kind != FaultKind::Isolate || self.end_isolation(victim);
         let Some(ClusterStatus { term, .. }) = successor else {
             return Ok(Course { requested, successor, recovery: Recovery::NoLeader });
         };
@@ -135,6 +129,8 @@ impl Drill<'_> {
         // The probe goes on, because the old leader's return may pause the writes too.
         let recovery = if !has_resumed {
             Recovery::NoWrite
+        } else if !is_connected {
+            Recovery::StillIsolated
         } else if !self.await_return(&victim.server, term, comeback) {
             Recovery::NoReturn
         } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
@@ -180,8 +176,8 @@ impl Drill<'_> {
             }
         };
         match self.client.fail(&victim.name, &victim.server, request) {
-            // A busy node has done nothing, although its status is 503.
-            Err(error @ ClientError::Rejected { code: Some(Code::Busy), .. }) => Err(error),
+            // For example, a busy node has done nothing, although its status is 503.
+            Err(error) if !error.outcome_unknown() => Err(error),
             // The node may fail before its response arrives. A node that forwards the request then
             // returns 503.
             Ok(_)
@@ -190,6 +186,16 @@ impl Drill<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Asks `victim` to end its isolation, until it confirms that. Returns false on timeout.
+    fn end_isolation(&self, victim: &Victim) -> bool {
+        // A new client makes its first attempt even after a second Ctrl-C.
+        let servers = self.client.servers().clone();
+        let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
+        let restore = || client.restore(&victim.name, &victim.server).ok();
+        let deadline = clock::now() + self.plan.failover_timeout;
+        poll_until(deadline, &self.interrupt.forced, restore).is_some()
     }
 
     /// Returns the first status of the `survivors` that shows a new leader, or `None` at
@@ -260,7 +266,7 @@ impl Drill<'_> {
             Recovery::NoLeader => return None,
             // Unless writes have resumed, the pause has no end.
             Recovery::NoWrite => Vec::new(),
-            Recovery::NoReturn | Recovery::Complete => {
+            Recovery::StillIsolated | Recovery::NoReturn | Recovery::Complete => {
                 acks.times().into_iter().map(|at| self.collector.ms(at)).collect()
             }
         };

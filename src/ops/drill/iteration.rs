@@ -42,6 +42,10 @@ pub enum Recovery {
     NoLeader,
     #[display("no write succeeded in time")]
     NoWrite,
+    #[display(
+        "the isolated node did not confirm the end of its isolation, which expires by itself"
+    )]
+    StillIsolated,
     #[display("the failed node did not rejoin and catch up in time")]
     NoReturn,
     #[display("the cluster has recovered")]
@@ -55,7 +59,7 @@ pub(super) enum DrillEnd {
     Completed,
     /// The user has pressed Ctrl-C.
     Interrupted,
-    /// A fault could not be injected, or the cluster did not recover from it.
+    /// The cluster did not get ready for a fault, did not accept it, or did not recover from it.
     Stuck {
         /// The number of that fault, from 1.
         iteration: u32,
@@ -70,7 +74,7 @@ pub(super) enum StuckCause {
     Unstable,
     #[display("{voter} did not take over as the leader: {cause}")]
     NoTransfer { voter: NodeName, cause: String },
-    /// The fault could not be injected, or could not be ended.
+    /// The fault could not be injected.
     #[display("{cause}")]
     FaultFailed { cause: String },
     #[display("{_0}")]
@@ -157,7 +161,10 @@ impl<'a> Drill<'a> {
             let Some(status) = settled else {
                 return Ok(self.end_early(index, StuckCause::Unstable));
             };
-            let IterationOutcome { report, recovery } = match self.failover(kind, &status) {
+            let outcome = self.failover(kind, &status);
+            // A fault explains at most one election. Any further one has replaced a healthy leader.
+            self.expected_elections += self.leaders.leaders_after(status.term).min(1);
+            let IterationOutcome { report, recovery } = match outcome {
                 Ok(outcome) => outcome,
                 Err(error) if iterations.is_empty() => return Err(error),
                 // The earlier faults may have lost a record, so the drill must go on to its checks.
@@ -166,8 +173,6 @@ impl<'a> Drill<'a> {
                     return Ok(self.end_early(index, cause));
                 }
             };
-            // A fault explains at most one election. Any further one has replaced a healthy leader.
-            self.expected_elections += self.leaders.leaders_after(status.term).min(1);
             (hooks.iteration)(index, &report);
             iterations.push(report);
             if recovery != Recovery::Complete {

@@ -28,9 +28,7 @@ use crate::output;
 const CACHE_DIR: &str = "originals";
 
 /// The error for a file that no longer has the pixels that were marked.
-#[derive(Debug, thiserror::Error)]
-#[error("the image has changed")]
-pub struct ImageChanged;
+const IMAGE_CHANGED: &str = "the image has changed";
 
 /// The cache of one user.
 pub struct FeatureCache {
@@ -54,7 +52,7 @@ impl FeatureCache {
     /// lacks them.
     ///
     /// # Errors
-    /// [`ImageChanged`], or the file cannot be read or decoded.
+    /// The file has other pixels now, or it cannot be read or decoded.
     pub fn get_or_compute(
         &self,
         path: &Path,
@@ -66,14 +64,14 @@ impl FeatureCache {
             return Ok(features);
         }
         let changed_entry = changed_entry(path)?;
-        ensure!(entry.as_ref() != Some(&changed_entry), ImageChanged);
+        ensure!(entry.as_ref() != Some(&changed_entry), IMAGE_CHANGED);
         let file = files::read(path, FILES_BYTES_MAX)?;
         // The pixel digest of a PNG needs decoding, so compare the cheaper digest first.
         let is_unchanged = Digest::sha256(&file) == sha256
             || ImageFile::open(&file)?.pixel_digest()? == pixel_digest;
         if !is_unchanged {
             self.write(pixel_digest, &changed_entry);
-            bail!(ImageChanged);
+            bail!(IMAGE_CHANGED);
         }
         let features = CoarseFeatures::new(&Original::open(&file, sha256)?);
         self.write(pixel_digest, &features.to_bytes());

@@ -22,7 +22,7 @@ use super::originals::{
     trace_in_batches,
 };
 use crate::files::{self, EscapedPath as _};
-use crate::image::feature_cache::{FeatureCache, ImageChanged};
+use crate::image::feature_cache::FeatureCache;
 use crate::image::original_list::ListedOriginal;
 use crate::{interrupt, output};
 
@@ -59,7 +59,7 @@ struct RememberedFile {
 /// What a listed file has turned out to be.
 enum FileState {
     Usable(Box<Original>),
-    /// The ranking has found other pixels in it, or could not read it.
+    /// The ranking has found other pixels in it, or could not read or decode it.
     Changed,
     /// It was moved, deleted or overwritten, or it belongs to another ledger.
     Unusable,
@@ -304,9 +304,7 @@ impl<'a> Search<'a, '_> {
         let candidates = compare_all(files, |file| {
             let ListedOriginal { path, sha256, pixel_digest, .. } = &file.listed;
             let features = self.remembered.cache.get_or_compute(path, *sha256, *pixel_digest);
-            if let Err(error) = &features
-                && (error.is::<ImageChanged>() || !file.has_listed_bytes())
-            {
+            if features.is_err() {
                 file.state.get_or_init(|| FileState::Changed);
             }
             Ok(features.ok().map(|features| (file, ranking.compare(&features))))

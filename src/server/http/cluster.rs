@@ -133,7 +133,7 @@ pub async fn healthz(service: Service) -> HttpResult {
 
 /// Checks that a write to this node reaches a quorum.
 ///
-/// For load balancers and rolling updates. The node must be a healthy voter that has caught up.
+/// For load balancers and rolling updates. The node must be a member that has caught up.
 #[utoipa::path(
     method(get, head), path = "/readyz", tag = "Health", params(ReadyQuery),
     responses((status = 200, description = "The node is ready.", body = Readiness)),

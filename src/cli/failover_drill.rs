@@ -335,6 +335,9 @@ fn render(report: &DrillReport, verbose: bool) -> String {
                  or the network overloaded?\n"
         );
     }
+    for caution in run_report::drill::cautions(report) {
+        text += &format!("{}\n", term::wrapped(&format!("! {caution}"), WIDTH, 2).join("\n"));
+    }
     let elections = run_report::drill::election_criterion(&report.iterations);
     if elections.is_met.is_some() {
         let round_trip = format_ms(summary.round_trip_ms);

@@ -24,6 +24,9 @@ const TRANSFERS: &str = "Between faults, the drill may transfer leadership to a 
 /// Explains why the drill checks more records than its load has made requests.
 pub const MORE_RECORDS: &str = "There are more records than requests, because the drill also writes small records to time each pause.";
 
+/// A gap between writes is reported if it is this much longer than every measured pause.
+const GAP_MARGIN_MS: f64 = 1000.0;
+
 const COLUMNS: [(&str, &str); 5] = [
     ("Leader", "The leader before the fault, and after it."),
     ("Elected", "From the fault until another node had won the election."),
@@ -66,6 +69,7 @@ pub fn html(report: &DrillReport) -> String {
             .iter()
             .chain(&report.summary.unfinished)
             .cloned()
+            .chain(cautions(report))
             .chain(
                 report
                     .summary
@@ -94,6 +98,32 @@ pub fn html(report: &DrillReport) -> String {
         details: details(report),
     };
     page.html()
+}
+
+/// Returns a sentence for each trouble that neither the verdict nor the times of the faults show.
+pub fn cautions(report: &DrillReport) -> Vec<String> {
+    let summary = &report.summary;
+    let mut cautions = Vec::new();
+    let longest_pause_ms = summary.times["pause_ms"].max.unwrap_or(0.0);
+    if summary.longest_gap_ms.is_some_and(|gap_ms| gap_ms > longest_pause_ms + GAP_MARGIN_MS) {
+        cautions.push(format!(
+            "The cluster stored no record for {}, which no measured pause explains. The clients \
+             had to wait. The logs of the nodes show whether other nodes failed too.",
+            format_ms(summary.longest_gap_ms)
+        ));
+    }
+    if summary.counts.no_record > 0 {
+        let embeds = counted(summary.counts.no_record, "embed");
+        cautions.push(format!("{embeds} made no record, because the node had no quorum."));
+    }
+    // Otherwise the reason for the early end explains the missing times.
+    if summary.unmeasured > 0 && summary.unfinished.is_none() {
+        let faults = counted(summary.unmeasured, "fault");
+        cautions.push(format!(
+            "The drill could not time {faults}, for example because other nodes restarted meanwhile."
+        ));
+    }
+    cautions
 }
 
 /// Returns true if a reader needs [`MORE_RECORDS`].
@@ -301,6 +331,21 @@ mod tests {
     }
 
     #[test]
+    fn passed_drill_still_reports_an_outage_that_its_faults_do_not_explain() {
+        let mut report = report(vec![failover(Some(20.0))], true);
+        report.summary.longest_gap_ms = Some(500.0);
+        assert!(cautions(&report).is_empty());
+        report.summary.longest_gap_ms = Some(20_000.0);
+        report.summary.counts.no_record = 320;
+        report.summary.unmeasured = 1;
+        let page = html(&report);
+        let (header, _) = page.split_once("</header>").unwrap();
+        for part in ["stored no record for 20", "320 embeds made no record", "not time 1 fault"] {
+            assert!(header.contains(part), "{part}: {header}");
+        }
+    }
+
+    #[test]
     fn slow_election_misses_its_criterion_but_does_not_change_the_verdict() {
         let is_met = |times: &[Option<f64>]| {
             election_criterion(&times.iter().map(|&ms| failover(ms)).collect_vec()).is_met
@@ -314,7 +359,11 @@ mod tests {
         let page = html(&slow);
         let (verdict, rest) = page.split_once("</header>").unwrap();
         assert!(verdict.contains("<header class=\"good\"><h1>Failover drill: passed"), "{page}");
-        assert!(!verdict.contains("not met") && rest.contains("Criterion not met"), "{page}");
+        assert!(
+            !verdict.contains("not met")
+                && rest.contains("This criterion of the guide was not met"),
+            "{page}"
+        );
         let mut unchecked = slow.clone();
         unchecked.summary.acked = 0;
         assert!(!html(&unchecked).contains("no record was lost"));

@@ -144,7 +144,7 @@ impl Page<'_> {
                 dl { @for (name, value) in &self.figures { div { dt { (name) } dd { (value) } } } }
                 @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
                     div class="unmet" {
-                        p { strong { "Criterion not met: " } (missed.goal) ". " (missed.measured) "." }
+                        p { strong { "This criterion of the guide was not met: " } "“" (missed.goal) ".” " (missed.measured) "." }
                     }
                 }
                 (self.chart.html())

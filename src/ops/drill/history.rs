@@ -126,6 +126,13 @@ pub(super) fn commonest_failure(operations: &[Operation]) -> Option<String> {
     Some(cause.clone())
 }
 
+/// Returns the longest time between two acknowledged writes, or `None` without two such writes.
+pub(super) fn longest_gap(operations: &[Operation]) -> Option<Duration> {
+    let acked = operations.iter().filter(|op| matches!(op.result, OpResult::Ok { .. }));
+    let times = acked.map(|op| op.completed).sorted();
+    times.tuple_windows().map(|(earlier, later)| later.saturating_sub(earlier)).max()
+}
+
 /// Counts the writes among `operations` by the time of their completion. With `has_load`, counts
 /// only those of the load.
 pub(super) fn time_buckets(operations: &[Operation], has_load: bool) -> Vec<TimeBucket> {
@@ -254,6 +261,24 @@ pub fn acked(operations: &[Operation]) -> Vec<AckedWrite> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_acknowledged_write_ends_a_gap() {
+        let write = |seconds, result| Operation {
+            role: ClientRole::Load,
+            server: None,
+            kind: OpKind::Embed,
+            id: "a".parse().unwrap(),
+            invoked: Duration::ZERO,
+            completed: Duration::from_secs(seconds),
+            attempts: 1,
+            result,
+        };
+        let acked = |seconds| write(seconds, OpResult::Ok { digest: Digest::sha256(b"x") });
+        let operations = [acked(2), acked(1), write(9, OpResult::NoRecord), acked(22), acked(23)];
+        assert_eq!(longest_gap(&operations), Some(Duration::from_secs(20)));
+        assert_eq!(longest_gap(&operations[..1]), None);
+    }
 
     #[test]
     fn only_the_load_is_counted_and_every_acknowledgement_is_kept() {

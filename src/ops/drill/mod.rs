@@ -170,9 +170,22 @@ fn under_load(
 fn read_ledgers(drill: &Drill<'_>) -> Result<Vec<LedgerDump>> {
     // The check needs all nodes, so only a second Ctrl-C aborts this wait.
     if drill.await_leader(drill.plan.rejoin_timeout, &drill.interrupt.forced).is_none() {
-        return Err(DrillError::Ledger("not all nodes rejoined".to_owned()));
+        return Err(DrillError::Ledger(describe_absence(drill)));
     }
     ledgers::read_all(&drill.client, &drill.plan.test_run).map_err(DrillError::Ledger)
+}
+
+/// Says which nodes have not rejoined.
+fn describe_absence(drill: &Drill<'_>) -> String {
+    let statuses = drill.client.servers().iter().zip(drill.poll_statuses());
+    let silent = statuses.filter(|(_, status)| status.is_none()).map(|(server, _)| server.url());
+    let silent = Vec::from_iter(silent);
+    let problem = if silent.is_empty() {
+        "not all nodes follow one leader".to_owned()
+    } else {
+        format!("no response came from {}", silent.join(", "))
+    };
+    format!("{problem}; `stegcluster status` says what to do")
 }
 
 /// Returns the text of [`DrillSummary::unfinished`].
@@ -198,6 +211,7 @@ fn summarise(
     let conflicts = drill.leaders.conflicts();
     let served = operations.iter().filter(|op| op.is_served_load());
     let latencies = served.map(|op| Some(millis(op.completed - op.invoked)));
+    let longest_gap = if drill.plan.clients > 0 { history::longest_gap(operations) } else { None };
     DrillSummary {
         counts: drill.history.counts(),
         commonest_failure: history::commonest_failure(operations),
@@ -212,6 +226,7 @@ fn summarise(
         terms_conflicting: conflicts.len() as u64,
         spurious_elections: drill.spurious_elections(first_term),
         repeated_votes: drill.leaders.repeated_votes_after(first_term),
+        longest_gap_ms: longest_gap.map(millis),
         p99_ms: Quantiles::from_samples(latencies).p99,
         interrupted: drill.interrupt.graceful.is_triggered(),
         examples: [conflicts, linear.examples, records.examples].concat(),

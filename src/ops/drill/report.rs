@@ -57,6 +57,9 @@ pub struct DrillSummary {
     pub repeated_votes: u64,
     /// Faults without times, because the nodes' histories lack them.
     pub unmeasured: usize,
+    /// The longest time between two acknowledged writes in the whole drill, also between its faults.
+    /// `None` without load.
+    pub longest_gap_ms: Option<f64>,
     /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
     /// The median round-trip time between two nodes, before the load.

@@ -184,7 +184,7 @@ function summary({ copies, total, failed }) {
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
     left && `Stopped with ${number(left)} left.`,
-    (failed || left) && copies.length && "Press Mark again to make the missing copies. The finished copies are kept.",
+    (failed || left) && copies.length && "Press Mark again to try the missing copies once more. The finished copies are kept.",
   ];
   let tone = weak || warned || !total ? "warn" : "good";
   if (failed || left) tone = "bad";

@@ -17,14 +17,13 @@ const LEADER_CHANGES_MAX: usize = 10;
 
 pub(super) fn render(report: &BenchReport) -> String {
     let mut text = header(report);
-    let RequestCounts { ok, no_record, failed, unknown, retried } = report.counts;
+    let RequestCounts { ok, failed, unknown, retried, .. } = report.counts;
     let percent = report.error_rate * 100.0;
     text += &format!(
         "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
     );
-    if no_record > 0 {
-        let embeds = counted(no_record, "embed");
-        text += &format!("{embeds} made no record, because the node had no quorum\n");
+    if let Some(caution) = report.counts.describe_no_record() {
+        text += &format!("{caution}\n");
     }
     text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
     text += &open_loop(report);

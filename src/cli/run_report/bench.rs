@@ -32,9 +32,8 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         _ => verdict,
     };
     let mut findings = Vec::new();
-    if report.counts.no_record > 0 {
-        let embeds = counted(report.counts.no_record, "embed");
-        findings.push(format!("{embeds} made no record, because the node had no quorum."));
+    if let Some(caution) = report.counts.describe_no_record() {
+        findings.push(format!("{caution}."));
     }
     if !report.node_losses.is_empty() {
         let caution = "A node stopped responding during this run. bench does not check whether \

@@ -112,9 +112,8 @@ pub fn cautions(report: &DrillReport) -> Vec<String> {
             format_ms(summary.longest_gap_ms)
         ));
     }
-    if summary.counts.no_record > 0 {
-        let embeds = counted(summary.counts.no_record, "embed");
-        cautions.push(format!("{embeds} made no record, because the node had no quorum."));
+    if let Some(caution) = summary.counts.describe_no_record() {
+        cautions.push(format!("{caution}."));
     }
     // Otherwise the reason for the early end explains the missing times.
     if summary.unmeasured > 0 && summary.unfinished.is_none() {

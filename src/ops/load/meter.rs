@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
+use stegcluster_api::ident::counted;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::generator::SampleSink;
@@ -61,6 +62,15 @@ pub struct RequestCounts {
 }
 
 impl RequestCounts {
+    /// Says how many embeds made no record, without a full stop. Returns `None` if there were none.
+    pub fn describe_no_record(&self) -> Option<String> {
+        if self.no_record == 0 {
+            return None;
+        }
+        let embeds = counted(self.no_record, "embed");
+        Some(format!("{embeds} made no record, because the node had no quorum"))
+    }
+
     /// Returns the number of all finished requests.
     pub fn total(&self) -> u64 {
         self.ok + self.failed

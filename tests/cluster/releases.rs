@@ -58,7 +58,20 @@ const V0_6_0: Release = Release {
     records: 46,
     has_mark_options: true,
 };
-const RELEASES: [Release; 6] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0];
+const V0_7_0: Release = Release {
+    version: "0.7.0",
+    backup_head: "60011230aaa25cc16dfdf6af46d3cd7fa6d011cc8c1e2836b5abfe588d0fcd5f+518a48d9a535edf0+fc9c575fa635d638",
+    records: 46,
+    has_mark_options: true,
+};
+/// A cluster whose secret file was a copy of the `cluster.secret` of [`V0_7_0`].
+const WITH_COPIED_SECRET: Release = Release {
+    version: "0.7.0/copied-secret",
+    backup_head: "c7261001466008dfbab88271390b23f3fd6d5c9a0b9bb82791172f31be5420e3+512c862f072938fa",
+    records: 4,
+    has_mark_options: true,
+};
+const RELEASES: [Release; 7] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0];
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -103,8 +116,8 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
 }
 
 /// Returns three stopped nodes with the data directories of `release`.
-fn unpack(release: &Release) -> Cluster {
-    let cluster = Cluster::configured(3, &[]);
+fn unpack(release: &Release, settings: &[&str]) -> Cluster {
+    let cluster = Cluster::configured(3, settings);
     let args = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
     assert!(known_command("tar").args(args).current_dir(cluster.dir()).status().unwrap().success());
     cluster
@@ -117,7 +130,7 @@ fn data_directories_before_0_4_0_are_refused_and_untouched() {
         return;
     }
     for release in [V0_1_0, V0_2_0, V0_3_0] {
-        let mut cluster = unpack(&release);
+        let mut cluster = unpack(&release, &[]);
         // Only n3 has a record in its journal.
         for index in [0, 2] {
             let dir = cluster.nodes[index].data_dir.clone();
@@ -139,12 +152,12 @@ fn data_directories_before_0_4_0_are_refused_and_untouched() {
 #[test]
 fn data_directories_since_0_4_0_keep_their_records_and_keys() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        [V0_4_0, V0_5_0, V0_6_0].iter().for_each(check_data_directories);
+        [V0_4_0, V0_5_0, V0_6_0, V0_7_0].iter().for_each(check_data_directories);
     }
 }
 
 fn check_data_directories(release: &Release) {
-    let mut cluster = unpack(release);
+    let mut cluster = unpack(release, &[]);
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     for index in 0..3 {
@@ -161,6 +174,31 @@ fn check_data_directories(release: &Release) {
     let backup = cluster.dir().join("new.jsonl").display().to_string();
     expect(&cluster, 0, &["backup", "create", "--out", &backup]);
     verify(release, &backup);
+}
+
+#[test]
+fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        return;
+    }
+    let release = &WITH_COPIED_SECRET;
+    let secret = V0_7_0.file("cluster.secret");
+    let trace = ["trace", &release.file("anna.jpg"), "--original", &V0_7_0.file("original.jpg")];
+    let assert_traces = |cluster: &Cluster| {
+        assert_eq!(record_count(cluster, 0), Some(release.records));
+        expect_output(cluster, &[&trace[..], &["--json"]].concat(), 0, r#""named":true"#);
+    };
+    let mut cluster = unpack(release, &[&format!("secret_file={secret}")]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    assert_traces(&cluster);
+    drop(cluster);
+
+    let backup = release.file("backup.jsonl");
+    verify(release, &backup);
+    let cluster = Cluster::formed(1, &[]);
+    expect(&cluster, 0, &["backup", "restore", &backup, "--cluster-secret-file", &secret]);
+    assert_traces(&cluster);
 }
 
 /// Asserts that the hash chain of a backup contains the head that the release printed.

@@ -11,9 +11,17 @@ Run it once for each release, and never change its files afterwards. tests/clust
     copies/         NAME.jpg is the copy for NAME
     stego/          images that hold secret.txt; those named keyed-* need passphrase.txt
 
+From 0.7.0 on, also:
+
+    originals.list  the list of originals that `mark` keeps in the user's state directory
+    manifest.csv    a manifest with two namesakes, whose records are in copied-secret/
+    copied-secret/  data.tar.gz and backup.jsonl of three nodes whose secret file was a copy of cluster.secret,
+                    and one of their copies, anna.jpg
+
 Up to 0.3.0, the journal of n3 has one more record. Those data directories test that a node refuses them.
 """
 
+import os
 import pathlib
 import shutil
 import subprocess
@@ -27,13 +35,14 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path.append(str(ROOT / "benches" / "system"))
 
-from nodes import Cluster, fill, post_form  # noqa: E402
+from nodes import fill, post_form, unstarted  # noqa: E402
 
 KEYED = ["--passphrase-file", "passphrase.txt"]
+PLAIN = ["--no-passphrase"]
 STEGO_IMAGES = {
-    "lsb-3-bits.png": ["--method", "lsb", "--bits", "3"],
-    "adaptive.png": ["--method", "adaptive"],
-    "jpeg.jpg": [],
+    "lsb-3-bits.png": ["--method", "lsb", "--bits", "3", *PLAIN],
+    "adaptive.png": ["--method", "adaptive", *PLAIN],
+    "jpeg.jpg": PLAIN,
     "keyed-lsb.png": ["--method", "lsb", *KEYED],
     "keyed-adaptive.png": ["--method", "adaptive", *KEYED],
     "keyed-jpeg.jpg": KEYED,
@@ -41,6 +50,7 @@ STEGO_IMAGES = {
 # With these settings, a few records give a snapshot and a purged log.
 SETTINGS = ["--set=snapshots.every_entries=20", "--set=snapshots.keep_entries=5"]
 FILLER_RECORDS = 40
+RECIPIENTS = "name,email\nIda Lind,ida@example.org\nTom Weber,tom@example.org\nTom Weber,weber@example.com\n"
 
 
 class Release:
@@ -80,9 +90,9 @@ class Release:
         (self.out / "stego/lsb.png").write_bytes(image)
 
 
-def start(cluster, binary):
+def start(cluster, binary, flags=()):
     for node in cluster.nodes:
-        cluster.start(node, binary, SETTINGS)
+        cluster.start(node, binary, [*SETTINGS, *flags])
     cluster.wait_healthy()
 
 
@@ -91,7 +101,9 @@ def write(release, cluster):
     photo = Image.open(ROOT / "assets/astronaut.png").convert("RGB")
     photo.save(release.out / "original.jpg", quality=75)
     start(cluster, release.binary)
-    release.mark(n1, "original.jpg", "anna")
+    # The list of originals gets this path, which must not depend on where the repository is.
+    release.mark(n1, shutil.copy(release.out / "original.jpg", release.work), "anna")
+    shutil.copy(release.work / "state/stegcluster/originals/list", release.out / "originals.list")
     release.mark(n2, "original.jpg", "erased")
     release.run(n1, "records", "forget", "--for", "erased", "--yes")
     fill(n1, FILLER_RECORDS, clients=1)
@@ -104,20 +116,39 @@ def write(release, cluster):
     release.embed(n1, photo)
     release.run(n1, "backup", "create", "--out", "backup.jsonl")
     shutil.copy(pathlib.Path(n1.data_dir, "cluster.secret"), release.out)
+    save_directories(cluster, release.out)
+
+
+def write_with_copied_secret(release, cluster):
+    out = release.out / "copied-secret"
+    out.mkdir()
+    secret = shutil.copy(release.out / "cluster.secret", release.work / "secret")
+    start(cluster, release.binary, [f"--cluster-secret-file={secret}"])
+    n1 = cluster.nodes[0]
+    release.run(n1, "mark", "original.jpg", "--for", "anna", "--out", release.work)
+    shutil.copy(release.work / "original.anna.jpg", out / "anna.jpg")
+    (release.work / "list.csv").write_text(RECIPIENTS)
+    release.run(n1, "mark", "original.jpg", "--for-file", release.work / "list.csv", "--out", release.work / "sent")
+    shutil.copy(release.work / "sent/manifest.csv", release.out)
+    release.run(n1, "backup", "create", "--out", out / "backup.jsonl")
+    save_directories(cluster, out)
+
+
+def save_directories(cluster, out):
     for node in cluster.nodes:
         node.kill()
-    with tarfile.open(release.out / "data.tar.gz", "w:gz") as archive:
+    with tarfile.open(out / "data.tar.gz", "w:gz") as archive:
         for node in cluster.nodes:
             archive.add(node.data_dir, node.name)
 
 
 def main():
     with tempfile.TemporaryDirectory() as work:
-        cluster = Cluster(work, 3)
-        try:
-            write(Release(pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(work)), cluster)
-        finally:
-            cluster.stop()
+        os.environ["XDG_STATE_HOME"] = f"{work}/state"
+        release = Release(pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(work))
+        for step in [write, write_with_copied_secret]:
+            with unstarted(3) as cluster:
+                step(release, cluster)
 
 
 if __name__ == "__main__":

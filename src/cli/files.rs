@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::format::{self, SNIFF_BYTES, sniff};
-use tempfile::NamedTempFile;
+pub use stegcluster_platform::draft::parent_dir;
 use zeroize::Zeroizing;
 
 /// The file name that stands for standard input or output.
@@ -189,24 +189,15 @@ pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
 
 /// Creates a directory and its parents.
 pub fn create_dir(dir: &Path) -> Result<()> {
-    fs::create_dir_all(dir)
+    stegcluster_platform::draft::create_dir(dir)
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))
 }
 
-/// The names of our temporary files begin with this.
-pub const TEMPORARY_PREFIX: &str = ".stegcluster-";
-
-/// Returns the directory that contains `path`.
-pub fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Creates a private temporary file for data from or for a pipe. In a container with a read-only
-/// root, only the working directory or shared memory may be writable.
-pub fn pipe_buffer() -> io::Result<NamedTempFile> {
-    let create = |dir: &Path| tempfile::Builder::new().prefix(TEMPORARY_PREFIX).tempfile_in(dir);
-    create(&std::env::temp_dir()).or_else(|error| {
-        let elsewhere = create(Path::new(".")).or_else(|_| create(Path::new("/dev/shm")));
+/// Creates a temporary file without a name, for data from or for a pipe. In a container with a
+/// read-only root, only the working directory or shared memory may be writable.
+pub fn pipe_buffer() -> io::Result<fs::File> {
+    tempfile::tempfile().or_else(|error| {
+        let elsewhere = tempfile::tempfile_in(".").or_else(|_| tempfile::tempfile_in("/dev/shm"));
         let advice = format!("no temporary file ({error}); set TMPDIR to a writable directory");
         elsewhere.map_err(|_| io::Error::new(error.kind(), advice))
     })
@@ -220,7 +211,7 @@ mod tests {
     fn input_is_checked_before_it_is_read() {
         const TERABYTE: u64 = 1 << 40;
         let sparse = |head: &[u8]| {
-            let file = NamedTempFile::new().unwrap();
+            let file = tempfile::NamedTempFile::new().unwrap();
             fs::write(&file, head).unwrap();
             file.as_file().set_len(TERABYTE).unwrap();
             file.into_temp_path()

@@ -8,6 +8,7 @@
 
 pub mod auth;
 pub mod clock;
+pub mod draft;
 pub mod executable;
 pub mod net;
 pub mod observe;

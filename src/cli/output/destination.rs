@@ -5,23 +5,18 @@
 //! path what it is. Text cannot fail a command halfway: [`take_lost_output`] reports its first
 //! error at the end.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use parking_lot::Mutex;
 use rustix::fs::{FileType, fstat};
-use tempfile::NamedTempFile;
+use stegcluster_platform::draft::{self, Draft, Existing, PRIVATE_MODE, SHARED_MODE, parent_dir};
 
-use crate::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
-
-/// The permissions that a shell's redirection gives a new file. The umask applies to them.
-const SHARED_MODE: u32 = 0o666;
-const PRIVATE_MODE: u32 = 0o600;
+use crate::files::{self, EscapedPath as _};
 
 static STDOUT: Mutex<StandardOutput> = Mutex::new(StandardOutput {
     content: Content::Text,
@@ -114,7 +109,8 @@ impl Destination {
             check_replaceable(path, force)?;
             // Missing directories are created only with the file. A dangling link is not missing.
             let dir = parent_dir(path).ancestors().find(|dir| dir.symlink_metadata().is_ok());
-            tempfile::tempfile_in(dir.unwrap_or(Path::new("."))).with_context(context)?;
+            let probe = dir.unwrap_or(Path::new(".")).join("probe");
+            Draft::beside(&probe, PRIVATE_MODE).with_context(context)?;
             Kind::NewFile { force }
         };
         Ok(Self { path: path.to_owned(), kind, mode: SHARED_MODE })
@@ -191,8 +187,8 @@ impl Destination {
         let write = || match self.stdout() {
             Some(mut stdout) => stdout.write_all(bytes),
             None => {
-                let mut draft = self.draft()?;
-                draft.write_all(bytes)?;
+                let draft = self.draft()?;
+                draft.file().write_all(bytes)?;
                 self.publish(draft)
             }
         };
@@ -200,34 +196,27 @@ impl Destination {
     }
 
     /// Creates a temporary file, in which a command can build a large result and check it.
-    pub fn draft(&self) -> io::Result<NamedTempFile> {
+    pub fn draft(&self) -> io::Result<Draft> {
         if self.is_stdout() {
-            return files::pipe_buffer();
+            return files::pipe_buffer().map(Draft::from_unnamed);
         }
-        let dir = parent_dir(&self.path);
-        fs::create_dir_all(dir)?;
-        let mut builder = tempfile::Builder::new();
-        builder.prefix(TEMPORARY_PREFIX).permissions(fs::Permissions::from_mode(self.mode));
-        builder.tempfile_in(dir)
+        draft::create_dir(parent_dir(&self.path))?;
+        Draft::beside(&self.path, self.mode)
     }
 
     /// Makes a [draft](Self::draft) the result.
     ///
     /// # Errors
     /// The write failed, or another file has taken the name.
-    pub fn publish(&self, draft: NamedTempFile) -> io::Result<()> {
-        let persisted = match &self.kind {
-            Kind::NewFile { force: true } => draft.persist(&self.path),
-            Kind::NewFile { force: false } => draft.persist_noclobber(&self.path),
+    pub fn publish(&self, draft: Draft) -> io::Result<()> {
+        match &self.kind {
+            Kind::NewFile { force: true } => draft.publish(&self.path, Existing::Replace),
+            Kind::NewFile { force: false } => draft.publish(&self.path, Existing::Keep),
             Kind::Stdout(stream) => {
-                // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay
-                // behind.
-                let mut buffer = draft.into_file();
-                buffer.rewind()?;
-                return io::copy(&mut buffer, &mut &*stream).map(drop);
+                draft.file().rewind()?;
+                io::copy(&mut draft.file(), &mut &*stream).map(drop)
             }
-        };
-        persisted.map(drop).map_err(|error| error.error)
+        }
     }
 }
 
@@ -254,6 +243,8 @@ fn is_printable(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

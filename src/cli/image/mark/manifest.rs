@@ -145,7 +145,7 @@ fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Resul
         writer.write_record(row.iter().map(|cell| as_text(cell)))?;
     }
     let file = writer.into_inner().with_context(|| format!("cannot write {}", path.escaped()))?;
-    Destination::open(path, true)?.write(&file)
+    Destination::open(path, true)?.private().write(&file)
 }
 
 /// Returns no rows if there is no file at `path`.

@@ -296,5 +296,5 @@ fn open_report<'a>(
         .canonicalize()
         .is_ok_and(|report| inputs.any(|input| input.canonicalize().is_ok_and(|it| it == report)));
     anyhow::ensure!(!is_input, "{} is an input; choose another name", report.escaped());
-    Destination::open(report, force)
+    Ok(Destination::open(report, force)?.private())
 }

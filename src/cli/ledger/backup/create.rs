@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{BufReader, Seek as _, Write as _};
+use std::io::{BufReader, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -124,12 +124,12 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let mut temporary = out.draft().with_context(context)?;
+    let temporary = out.draft().with_context(context)?;
     let new_secret = SecretText::generate();
-    let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
+    let copied = download(args, &client, &without_files, &new_secret, temporary.file());
     let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
-    temporary.as_file().sync_all().with_context(context)?;
-    let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
+    temporary.file().rewind().with_context(context)?;
+    let mut reader = BufReader::new(temporary.file());
     let BackupSummary { header, defect } =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
     let has_quorum = cluster.best().is_some_and(|status| status.quorum);
@@ -155,9 +155,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let name = if out.is_stdout() { Path::new(PIPED_NAME) } else { out.path() };
     let secret_file = save_secret(&new_secret, &header, name)?;
     out.publish(temporary).with_context(context)?;
-    if !out.is_stdout() {
-        sync_parent(out.path()).with_context(context)?;
-    }
     let created = CreatedBackup {
         complete: is_complete,
         file: out.path().to_string_lossy(),
@@ -209,7 +206,7 @@ fn download<'a>(
     client: &'a Client,
     without_files: &[Server],
     secret: &SecretText,
-    file: &mut File,
+    mut file: &File,
 ) -> std::io::Result<Result<(&'a Server, u64), ClientError>> {
     // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
     // node must not come from another one.
@@ -241,7 +238,7 @@ fn download<'a>(
 
 /// A file that keeps its write error, so that a full disk is not blamed on the node.
 struct Sink<'a> {
-    file: &'a mut File,
+    file: &'a File,
     error: Option<std::io::Error>,
 }
 
@@ -285,13 +282,7 @@ fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Resul
     }
     let Some(path) = own_secret_file(file, header) else { return Ok(None) };
     let file = Destination::open(&path, false)?.private();
-    let save = || {
-        let mut temporary = file.draft()?;
-        writeln!(temporary, "{}", secret.expose())?;
-        temporary.as_file().sync_all()?;
-        file.publish(temporary)
-    };
-    save().with_context(|| format!("cannot write {}", path.escaped()))?;
+    file.write(format!("{}\n", secret.expose()).as_bytes())?;
     Ok(Some(path))
 }
 
@@ -356,11 +347,6 @@ fn print_secret(header: &BackupHeader, source: Option<&MemberState>, own_file: O
             file.as_deref().unwrap_or("that secret"),
         ));
     }
-}
-
-/// Makes the directory entry of `file` durable.
-fn sync_parent(file: &Path) -> std::io::Result<()> {
-    File::open(file.with_file_name("."))?.sync_all()
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ fn open_seekable(path: &Path) -> io::Result<File> {
     }
     let mut stream: Box<dyn io::Read> =
         if is_stdio(path) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
-    let mut file = pipe_buffer()?.into_file();
+    let mut file = pipe_buffer()?;
     io::copy(&mut stream, &mut file)?;
     file.rewind()?;
     Ok(file)

@@ -59,7 +59,7 @@ fn filter(file: &[u8]) {
     }
     drop(source.conversion_losses());
     let chunks = source.metadata();
-    for policy in [MetadataPolicy::Auto, MetadataPolicy::Drop, MetadataPolicy::Keep] {
+    for policy in [MetadataPolicy::NoLocation, MetadataPolicy::Drop, MetadataPolicy::Keep] {
         let (filtered, _) = chunks.filtered(OutputKind::MarkedCopy, policy);
         filtered.needs_png_for_colour();
         filtered.chunks();

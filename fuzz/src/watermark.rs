@@ -14,7 +14,7 @@ const FORMATS: [CopyFormat; 4] =
 const BACKGROUNDS: [Option<Background>; 3] =
     [None, Some(Background::White), Some(Background::Black)];
 const POLICIES: [MetadataPolicy; 3] =
-    [MetadataPolicy::Auto, MetadataPolicy::Drop, MetadataPolicy::Keep];
+    [MetadataPolicy::NoLocation, MetadataPolicy::Drop, MetadataPolicy::Keep];
 
 static EMBEDDER: LazyLock<Embedder> = LazyLock::new(|| Embedder::new(&Key::new([7; 32])));
 

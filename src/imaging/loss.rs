@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Remedy, Warning};
 
 /// A part of the input that a user would miss in the output. Thumbnails, previews and maker notes
-/// are reported only where the output should look untouched.
+/// are not reported.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
 pub enum Loss {
     /// All frames or pages but the first.
@@ -42,12 +42,6 @@ pub enum Loss {
          was changed"
     )]
     CameraNumbers,
-    /// The header as the camera wrote it.
-    #[display(
-        "the file's header was rewritten without its camera data and thumbnail, because those can \
-         hold a position too; the file no longer looks untouched"
-    )]
-    CameraHeader,
     /// A depth map.
     #[display("the depth map was removed, so the background blur can no longer be edited")]
     DepthMap,
@@ -82,7 +76,6 @@ impl From<&Loss> for Warning {
             Loss::Gps => ("location_removed", Some(Remedy::KeepLocation)),
             Loss::StrayData => ("stray_data", None),
             Loss::CameraNumbers => ("camera_data_outdated", Some(Remedy::RemoveMetadata)),
-            Loss::CameraHeader => ("camera_header_rewritten", None),
             Loss::DepthMap => ("depth_map_removed", None),
             Loss::Caption => ("caption_removed", None),
             Loss::ColourProfile | Loss::ColourSpace => ("colour_space_lost", None),

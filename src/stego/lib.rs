@@ -22,7 +22,7 @@
 //!     format: OutputFormat::Auto,
 //!     bits: None,
 //!     seed: b"the id of the record",
-//!     metadata: MetadataPolicy::Auto,
+//!     metadata: MetadataPolicy::Drop,
 //!     is_common: true,
 //! })?;
 //!
@@ -158,9 +158,7 @@ impl StegoImage {
     /// Adds a warning if the file has a GPS position, or has free text although its location was
     /// removed.
     fn with_location_warnings(mut self, policy: MetadataPolicy) -> Self {
-        // A PNG has no metadata unless that was requested, so it is not worth reading.
-        let may_have_metadata = policy == MetadataPolicy::Keep || self.method == Method::Jpeg;
-        if may_have_metadata && has_position(&self.file) {
+        if policy == MetadataPolicy::Keep && has_position(&self.file) {
             self.warnings.push(EmbedWarning::Position);
         }
         if policy == MetadataPolicy::NoLocation && has_free_text(&self.file) {

@@ -1209,7 +1209,7 @@ mod jpeg {
             format: OutputFormat::Auto,
             bits: None,
             seed: b"seed",
-            metadata: MetadataPolicy::Auto,
+            metadata: MetadataPolicy::Drop,
             is_common: false,
         }
     }
@@ -1363,15 +1363,11 @@ mod jpeg {
     }
 
     #[test]
-    fn jpeg_keeps_its_metadata_by_default() {
+    fn jpeg_keeps_its_metadata_only_on_request() {
         let plain = photo(128);
         let comment = b"\xff\xfe\0\x0fmade in Paris";
         let file = [&plain[..2], comment, &plain[2..]].concat();
-        for (metadata, kept) in [
-            (MetadataPolicy::Auto, true),
-            (MetadataPolicy::Keep, true),
-            (MetadataPolicy::Drop, false),
-        ] {
+        for (metadata, kept) in [(MetadataPolicy::Keep, true), (MetadataPolicy::Drop, false)] {
             let stego =
                 codec().embed(&EmbedParams { metadata, ..params(&file, b"secret") }).unwrap();
             let stego = stego.file;

@@ -50,7 +50,7 @@ fn no_location_removes_places_and_announces_free_text() {
         ("--metadata no-location", "a.jpg", "At home"),
         ("--metadata no-location", "a.png", ""),
         ("--metadata no-location", "a.png", "At home"),
-        ("--robust", "a.jpg", "At home"),
+        ("--robust --metadata no-location", "a.jpg", "At home"),
         ("--metadata all", "a.png", ""),
     ] {
         dir.write("cover.png", photo_with_places(caption));
@@ -67,12 +67,35 @@ fn no_location_removes_places_and_announces_free_text() {
 }
 
 #[test]
+fn by_default_no_method_keeps_anything_private_of_the_cover() {
+    let dir = Workspace::new();
+    dir.write("key", "five random words are better");
+    let mut photo = photo_with_places("Example caption");
+    photo.splice(2..2, *b"\xff\xfe\0\x11Example comment\xff\xe5\0\x10Example serial");
+    photo.extend(b"\0\0\0\x18ftypmp42 Example video");
+    dir.write("cover.png", photo);
+    for (flags, out, private_parts) in [
+        ("", "a.jpg", 0),
+        ("--robust", "a.jpg", 0),
+        ("--method lsb", "a.png", 0),
+        ("--method adaptive", "a.png", 0),
+        ("--metadata all", "a.jpg", 9),
+    ] {
+        dir.ok(&format!("$EMBED note.txt --passphrase-file key {flags} --force --out {out}"));
+        let file = std::fs::read(dir.path(out)).unwrap();
+        let found = String::from_utf8_lossy(&file).matches("Example").count();
+        assert_eq!(found, private_parts, "{flags} {out}");
+    }
+}
+
+#[test]
 fn a_gps_position_is_either_removed_or_named() {
     let dir = Workspace::new();
     dir.write("key", "five random words are better");
     // A robust embed compresses the second cover again.
     for (quality, flags, out, is_kept) in [
-        (90, "", "a.jpg", true),
+        (90, "", "a.jpg", false),
+        (90, "--metadata all", "a.jpg", true),
         (90, "", "a.png", false),
         (90, "--metadata all", "a.png", true),
         (90, "--metadata none", "a.jpg", false),

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
+use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_ops::advice::warning_text;
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use stegcluster_stego::{
-    Codec, CoverCache, CoverNeeds, EmbedKind, EmbedOutcome, EmbedParams, Passphrase, StegoError,
-    choose_cover, default_cover,
+    Codec, CoverCache, CoverNeeds, EmbedKind, EmbedOutcome, EmbedParams, EmbedWarning, Passphrase,
+    Risk, StegoError, choose_cover, default_cover,
 };
 use stegcluster_types::{EmbedSummary, Metadata, Method, OutputFormat};
 use zeroize::Zeroizing;
@@ -87,14 +88,16 @@ pub struct EmbedArgs {
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// The cover's metadata to keep: all, no-location or none [default: none, unless the cover and
-    /// the result are both JPEGs. Then it is all, or no-location with --robust]
+    /// Do not encrypt the secret. Anybody who has the image can then extract it, or replace it
+    #[arg(long, conflicts_with_all = ["passphrase", "passphrase_file", "robust"])]
+    no_passphrase: bool,
+    /// The cover's metadata to keep: none, no-location or all [default: none]
     ///
-    /// If the cover and the result are both JPEGs, the default is `all`, so that the file looks
-    /// untouched. This also keeps the GPS position.
+    /// none keeps only what is needed to show the image: its colours, orientation and resolution.
+    /// no-location also keeps the creator, copyright, credit, title, caption, keywords and date.
     ///
-    /// no-location writes a new header with only the creator, copyright, credit, title, caption,
-    /// keywords and date.
+    /// With all, a JPEG that is made from a JPEG looks untouched. It keeps the GPS position, the
+    /// camera's serial number, previews and any video clip.
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Print a line of JSON
@@ -176,7 +179,7 @@ fn embed(
         format,
         bits: chosen.bits,
         seed: seed.as_slice(),
-        metadata: args.metadata.into(),
+        metadata: MetadataPolicy::new(OutputKind::StegoImage, args.metadata),
         is_common: chosen.is_common,
     };
     let kind = if args.robust { EmbedKind::Robust } else { EmbedKind::Ordinary };

@@ -110,7 +110,7 @@ fn tiff_keeps_iptc_credit_and_resolution() {
     let (kept, losses) = ImageFile::open(file)
         .unwrap()
         .metadata()
-        .filtered(OutputKind::MarkedCopy, MetadataPolicy::Auto);
+        .filtered(OutputKind::MarkedCopy, MetadataPolicy::NoLocation);
     let contents = Vec::from_iter(kept.chunks().into_iter().flat_map(|it| it.content));
     assert!(memchr::memmem::find(&contents, b"Iris Iptc").is_some());
     assert_eq!(losses, [Loss::Gps]);

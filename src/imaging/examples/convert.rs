@@ -29,7 +29,7 @@ fn convert() -> Result<(), Box<dyn Error>> {
     let png = synthetic::dataset(0).ok_or("there is no such image")?;
     let mut source = ImageFile::open(&png)?;
     let (metadata, _losses) =
-        source.metadata().filtered(OutputKind::MarkedCopy, MetadataPolicy::Auto);
+        source.metadata().filtered(OutputKind::MarkedCopy, MetadataPolicy::NoLocation);
     let original = source.decode_upright()?;
 
     let encoder = LossyEncoder { format: LossyFormat::WebP, quality: 90 };

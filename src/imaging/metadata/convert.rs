@@ -94,10 +94,8 @@ impl ImageMetadata {
         (kept, losses)
     }
 
-    /// Like [`Self::filtered`], for a stego PNG. That has no texts by default, and its profile is
-    /// copied without inflating it.
+    /// Like [`Self::filtered`], for a stego PNG. Its profile is copied without inflating it.
     pub fn for_stego(&self, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
-        let policy = if policy == MetadataPolicy::Auto { MetadataPolicy::Drop } else { policy };
         let mut fields = self.fields.filtered(OutputKind::StegoImage, policy);
         let losses = std::mem::take(&mut fields.losses);
         (Self { colour: self.colour.clone(), fields }, losses)

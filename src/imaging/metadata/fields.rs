@@ -134,12 +134,13 @@ impl Fields {
         if output == OutputKind::StegoImage {
             kept.texts.retain(|property, _| !property.is_only_for_copies());
         }
-        if policy == MetadataPolicy::Auto && kept.has_position() {
+        let is_default = output == OutputKind::MarkedCopy && policy == MetadataPolicy::NoLocation;
+        if is_default && kept.has_position() {
             kept.report(Loss::Gps);
         }
         match policy {
             MetadataPolicy::Keep => {}
-            MetadataPolicy::Auto | MetadataPolicy::NoLocation => kept.remove_position(),
+            MetadataPolicy::NoLocation => kept.remove_position(),
             MetadataPolicy::Drop => {
                 kept.texts.clear();
                 kept.position.clear();

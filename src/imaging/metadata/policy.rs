@@ -3,13 +3,8 @@
 use stegcluster_types::Metadata;
 
 /// Whether an output image keeps the texts, the date and the position of its input.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetadataPolicy {
-    /// A stego JPEG keeps its whole header, so that it looks untouched. A stego PNG is treated as
-    /// under `Drop`. A watermarked copy, and a JPEG with a robust secret, are treated as under
-    /// `NoLocation`, and report a position that they lose.
-    #[default]
-    Auto,
     /// Keeps only the colours, the orientation and the resolution.
     Drop,
     /// Keeps the allow-listed fields and the GPS position. A stego JPEG keeps its whole header.
@@ -27,13 +22,13 @@ pub enum OutputKind {
     StegoImage,
 }
 
-impl From<Option<Metadata>> for MetadataPolicy {
-    fn from(choice: Option<Metadata>) -> Self {
-        match choice {
-            None => Self::Auto,
-            Some(Metadata::All) => Self::Keep,
-            Some(Metadata::NoLocation) => Self::NoLocation,
-            Some(Metadata::None) => Self::Drop,
+impl MetadataPolicy {
+    /// Returns the policy for the user's `choice`, or else the default of this kind of `output`.
+    pub fn new(output: OutputKind, choice: Option<Metadata>) -> Self {
+        match (choice, output) {
+            (Some(Metadata::All), _) => Self::Keep,
+            (Some(Metadata::NoLocation), _) | (None, OutputKind::MarkedCopy) => Self::NoLocation,
+            (Some(Metadata::None), _) | (None, OutputKind::StegoImage) => Self::Drop,
         }
     }
 }

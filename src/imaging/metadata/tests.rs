@@ -8,7 +8,7 @@ use image::codecs::webp::WebPEncoder;
 use image::metadata::Orientation;
 use stegcluster_fixtures::images::reference_decoder;
 
-use super::MetadataPolicy::{Auto, Drop, Keep, NoLocation};
+use super::MetadataPolicy::{Drop, Keep, NoLocation};
 use super::OutputKind::{MarkedCopy, StegoImage};
 use super::bytes::{be32, contains_any};
 use super::fields::Property::{self, Caption, Copyright, Creator, Credit, Date, Keywords, Title};
@@ -200,7 +200,7 @@ fn texts(fields: &Fields) -> [String; 7] {
 
 /// Returns a property of the copy of a JPEG with these segments.
 fn copied(segments: &[u8], property: Property) -> String {
-    let (copy, losses) = filter_jpeg(&jpeg(segments), Auto);
+    let (copy, losses) = filter_jpeg(&jpeg(segments), NoLocation);
     assert_eq!(losses, []);
     fields(&copy).texts(property).join("|")
 }
@@ -210,7 +210,7 @@ const PHOTO_TEXTS: [&str; 7] =
 
 #[test]
 fn camera_photo_keeps_its_credit_and_has_no_loss() {
-    let (copy, losses) = filter_jpeg(&photo(), Auto);
+    let (copy, losses) = filter_jpeg(&photo(), NoLocation);
     assert_eq!(losses, []);
     assert_eq!(texts(&fields(&copy)), PHOTO_TEXTS);
     assert!(!contains_any(&copy[20..], &[b"JFIF", b"Serial", b"Model 7", b"A comment", b"MPF"]));
@@ -218,7 +218,7 @@ fn camera_photo_keeps_its_credit_and_has_no_loss() {
     assert_eq!(decoder.orientation().unwrap(), Orientation::Rotate90);
     assert_eq!(decoder.icc_profile().unwrap(), Some(profile(b"small")));
     assert!(copy.ends_with(&plain()[20..]));
-    assert_eq!(filter_jpeg(&copy, Auto), (copy.clone(), vec![]));
+    assert_eq!(filter_jpeg(&copy, NoLocation), (copy.clone(), vec![]));
 }
 
 #[test]
@@ -291,14 +291,14 @@ fn copy_keeps_its_terms_and_a_stego_image_gets_none_of_them() {
             .to_owned(),
     ] {
         let file = jpeg(&terms(&contact));
-        let (copy, losses) = filter_jpeg(&file, Auto);
+        let (copy, losses) = filter_jpeg(&file, NoLocation);
         assert_eq!(losses, []);
         let packet = &RawMetadata::new(&copy).blocks.xmp[0];
         for number in 1..=0xe {
             assert!(has(packet, &format!("term{number:X}")), "{number:X} of {contact}");
         }
         assert!(!has(&copy, "Paris"));
-        assert_eq!(filter_jpeg(&copy, Auto), (copy.clone(), vec![]));
+        assert_eq!(filter_jpeg(&copy, NoLocation), (copy.clone(), vec![]));
 
         let metadata = ImageMetadata::from_jpeg(&file, false);
         for stego in [
@@ -324,7 +324,7 @@ fn iptc_gives_instructions_but_keywords_only_if_the_xmp_has_none() {
 #[test]
 fn text_that_is_too_long_for_iptc_is_not_truncated() {
     let credit = "Ada Lovelace for the Analytical Picture Agency";
-    let (copy, _) = filter_jpeg(&jpeg(&xmp(&format!("p:Credit='{credit}'"), "")), Auto);
+    let (copy, _) = filter_jpeg(&jpeg(&xmp(&format!("p:Credit='{credit}'"), "")), NoLocation);
     assert!(has(&copy, credit) && !has(&copy, "8BIM"));
 }
 
@@ -344,7 +344,7 @@ fn blank_fields_of_a_camera_are_ignored() {
     let blanks: [Field<'_>; 3] =
         [(0x010e, 2, b"      \0"), (0x013b, 2, b"\0junk\0"), (0x8298, 2, b" \0 \0")];
     let file = jpeg(&exif(&tiff(&blanks, Some((0x8769, &date)))));
-    assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![]));
+    assert_eq!(filter_jpeg(&file, NoLocation), (plain(), vec![]));
 }
 
 #[test]
@@ -447,7 +447,7 @@ fn damaged_scan_is_copied_unchanged() {
     let mut file = plain();
     let at = file.len() - 40;
     file[at..at + 2].copy_from_slice(b"\xff\x9f");
-    assert_eq!(filter_jpeg(&file, Auto).0, file);
+    assert_eq!(filter_jpeg(&file, NoLocation).0, file);
 }
 
 #[test]
@@ -472,8 +472,8 @@ fn corrupt_block_is_reported_and_the_others_count() {
     ] {
         let file = jpeg(&[&corrupt[..], intact].concat());
         assert_eq!(
-            filter_jpeg(&file, Auto),
-            (filter_jpeg(&jpeg(intact), Auto).0, vec![Loss::Caption])
+            filter_jpeg(&file, NoLocation),
+            (filter_jpeg(&jpeg(intact), NoLocation).0, vec![Loss::Caption])
         );
         assert_eq!(filter_jpeg(&file, Drop), (plain(), vec![]));
     }
@@ -491,7 +491,7 @@ fn truncated_png_text_is_reported() {
         for length in 1..text.len() {
             let content = [&b"XML:com.adobe.xmp\0"[..], &[flag, 0, 0, 0], &text[..length]].concat();
             let metadata = ImageMetadata::from_png(&png(&[(b"iTXt", &content)]));
-            let (kept, losses) = metadata.filtered(MarkedCopy, Auto);
+            let (kept, losses) = metadata.filtered(MarkedCopy, NoLocation);
             let has_credit = kept.chunks().iter().any(|chunk| has(&chunk.content, "Agency"));
             assert!(has_credit || losses == [Loss::Caption], "flag {flag}, {length} bytes");
         }
@@ -504,7 +504,7 @@ fn corrupt_exif_entry_does_not_cost_the_others() {
     for corrupt in [(0x927c, 7, &[1; 100][..]), (0x8825, 4, &[])] {
         let block = tiff(&[(0x013b, 2, b"Anna\0\0"), corrupt], None);
         let block = block.strip_suffix(&[1]).unwrap_or(&block);
-        let (copy, losses) = filter_jpeg(&jpeg(&exif(block)), Auto);
+        let (copy, losses) = filter_jpeg(&jpeg(&exif(block)), NoLocation);
         assert!(has(&copy, "Anna") && losses == [Loss::Caption]);
     }
 }
@@ -519,7 +519,7 @@ fn longest_texts_fit_in_their_segments() {
         (exif(&tiff(&[(0x010e, 2, &[0xe9; 40_000])], None)), vec![Loss::Caption]),
         (photoshop(0x0404, &Vec::from_iter(keywords)), vec![Loss::Caption]),
     ] {
-        assert_eq!(filter_jpeg(&jpeg(&block), Auto).1, losses);
+        assert_eq!(filter_jpeg(&jpeg(&block), NoLocation).1, losses);
     }
 }
 
@@ -557,14 +557,14 @@ fn credit_in_unusual_places_is_kept() {
     ] {
         assert_eq!(copied(&place, Creator), "Anna");
         let converted = ImageMetadata::from_jpeg(&jpeg(&place), false);
-        assert!(has(&contents(&converted.filtered(MarkedCopy, Auto).0), "Anna"));
+        assert!(has(&contents(&converted.filtered(MarkedCopy, NoLocation).0), "Anna"));
     }
 }
 
 #[test]
 fn resolution_of_the_wrong_type_is_removed() {
     let file = jpeg(&exif(&tiff(&[(0x011a, 2, b"not a number\0"), (0x013b, 2, b"Anna\0")], None)));
-    let (copy, _) = filter_jpeg(&file, Auto);
+    let (copy, _) = filter_jpeg(&file, NoLocation);
     assert!(has(&copy, "Anna") && !has(&copy, "not a number"));
 }
 
@@ -573,17 +573,15 @@ fn gps_position_is_kept_only_on_request() {
     let gps = |latitude: &[u8]| exif(&tiff(&[], Some((0x8825, &[(2, 5, latitude)]))));
     let keyword = photoshop(0x0404, &dataset(25, b"geo:lat=48,1N"));
     for place in [gps(b"48,1N123"), xmp("e:GPSLatitude='48,1N'", ""), keyword] {
-        for (policy, losses) in
-            [(Auto, vec![Loss::Gps]), (Keep, vec![]), (NoLocation, vec![]), (Drop, vec![])]
-        {
+        for (policy, losses) in [(NoLocation, vec![Loss::Gps]), (Keep, vec![]), (Drop, vec![])] {
             let (copy, reported) = filter_jpeg(&jpeg(&place), policy);
             assert_eq!((has(&copy, "48,1N"), reported), (policy == Keep, losses));
             assert_eq!(has_position(&copy), policy == Keep);
         }
     }
     let caption = jpeg(&xmp("d:description='at geo:48.1,2.3'", ""));
-    assert_eq!(filter_jpeg(&caption, NoLocation), (plain(), vec![Loss::Caption]));
-    assert_eq!(filter_jpeg(&jpeg(&gps(&[0, 0, 0, 0, 0, 0, 0, 1])), Auto), (plain(), vec![]));
+    assert_eq!(filter_jpeg(&caption, NoLocation), (plain(), vec![Loss::Gps, Loss::Caption]));
+    assert_eq!(filter_jpeg(&jpeg(&gps(&[0, 0, 0, 0, 0, 0, 0, 1])), NoLocation), (plain(), vec![]));
 }
 
 #[test]
@@ -608,11 +606,12 @@ fn a_position_is_found_in_the_xmp_and_behind_the_image() {
 fn profile_ends_at_its_declared_size_and_a_corrupt_one_is_reported() {
     let ordinary = profile(b"small");
     let padded = jpeg(&icc(&[ordinary.clone(), plain()].concat()));
-    assert_eq!(filter_jpeg(&padded, Auto), (jpeg(&icc(&ordinary)), vec![]));
+    assert_eq!(filter_jpeg(&padded, NoLocation), (jpeg(&icc(&ordinary)), vec![]));
     for corrupt in [&plain(), &ordinary[..150]] {
         let file = jpeg(&icc(corrupt));
-        assert_eq!(filter_jpeg(&file, Auto), (plain(), vec![Loss::ColourProfile]));
-        let (converted, losses) = ImageMetadata::from_jpeg(&file, false).filtered(MarkedCopy, Auto);
+        assert_eq!(filter_jpeg(&file, NoLocation), (plain(), vec![Loss::ColourProfile]));
+        let (converted, losses) =
+            ImageMetadata::from_jpeg(&file, false).filtered(MarkedCopy, NoLocation);
         assert!(!converted.has_profile() && losses == [Loss::ColourProfile]);
     }
 }
@@ -661,7 +660,8 @@ fn embedding_leaves_a_correct_index_and_no_manifest() {
 
 #[test]
 fn converted_jpeg_keeps_its_credit_in_every_format() {
-    let (chunks, losses) = ImageMetadata::from_jpeg(&photo(), false).filtered(MarkedCopy, Auto);
+    let (chunks, losses) =
+        ImageMetadata::from_jpeg(&photo(), false).filtered(MarkedCopy, NoLocation);
     assert_eq!(losses, []);
     let mut webp = Vec::new();
     WebPEncoder::new_lossless(&mut webp)
@@ -697,7 +697,7 @@ fn png_text_is_read_and_written_as_xmp() {
         (b"tEXt", raw_iptc.as_bytes()),
     ]);
     let source = ImageMetadata::from_png(&file);
-    let (kept, losses) = source.filtered(MarkedCopy, Auto);
+    let (kept, losses) = source.filtered(MarkedCopy, NoLocation);
     assert_eq!(losses, []);
     assert!(!contains_any(&contents(&kept), &[b"private", b"JFIF", b"ffd8"]));
     let chunks = kept.chunks();
@@ -725,7 +725,7 @@ fn zlib_bombs_are_not_inflated() {
     encoder.write_all(&vec![b' '; 17 << 20]).unwrap();
     let bomb = encoder.finish().unwrap();
     let file = png(&[(b"iCCP", &bomb), (b"zTXt", &bomb), (b"zTXt", &bomb)]);
-    let (kept, losses) = ImageMetadata::from_png(&file).filtered(MarkedCopy, Auto);
+    let (kept, losses) = ImageMetadata::from_png(&file).filtered(MarkedCopy, NoLocation);
     assert_eq!((contents(&kept), losses), (vec![], vec![Loss::Caption, Loss::ColourProfile]));
 }
 
@@ -785,7 +785,7 @@ fn inflated_chunks_stay_within_the_estimate() {
             (b"iCCP", &deflated(b"_\0\0", &profile(&vec![0; padding]))),
             (b"zTXt", &deflated(b"XML:com.adobe.xmp\0\0", text.as_bytes())),
         ]);
-        assert_eq!(ImageMetadata::from_png(&file).filtered(MarkedCopy, Auto).1, losses);
+        assert_eq!(ImageMetadata::from_png(&file).filtered(MarkedCopy, NoLocation).1, losses);
         assert!((2 * 200_000..16 << 20).contains(&reading_bytes(&file, None)));
     }
     assert_eq!(reading_bytes(&plain(), None), 0);
@@ -798,7 +798,7 @@ fn floods_of_deflate_blocks_are_not_inflated() {
     for (count, losses) in [(10, vec![]), (300_000, vec![Loss::Caption])] {
         let title = [&b"Title\0\0\x78\x01"[..], &empty.repeat(count), &last[..]].concat();
         let chunks = ImageMetadata::from_png(&png(&[(b"zTXt", &title)]));
-        assert_eq!(chunks.filtered(MarkedCopy, Auto).1, losses);
+        assert_eq!(chunks.filtered(MarkedCopy, NoLocation).1, losses);
     }
 }
 
@@ -845,7 +845,7 @@ fn truncated_and_mutated_files_cause_no_panic() {
             has_position(&input);
             if at % 4 == 0 {
                 ImageMetadata::from_jpeg(&input, false)
-                    .filtered(MarkedCopy, Auto)
+                    .filtered(MarkedCopy, NoLocation)
                     .0
                     .add_to_jpeg(&input);
             }

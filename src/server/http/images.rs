@@ -13,6 +13,7 @@ use stegcluster_api::percent_encode;
 use stegcluster_api::record::{Durability, MarkOptions, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
+use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_platform::clock;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
@@ -182,7 +183,7 @@ pub async fn embed(
         method: fields.parsed("method")?,
         format: representation.format(fields.parsed("format")?),
         bits: fields.parsed("bits")?,
-        metadata: fields.parsed::<Metadata>("metadata")?.into(),
+        metadata: MetadataPolicy::new(OutputKind::StegoImage, fields.parsed("metadata")?),
         needs_record: min_durability == Durability::Quorum,
         robust,
         wants_changes: fields.flag("changes")?.unwrap_or(false) && as_json,

@@ -16,6 +16,7 @@ use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
@@ -339,7 +340,12 @@ impl CopyJob {
 impl WatermarkInput {
     fn copy_options(&self) -> CopyOptions {
         let MarkOptions { format, background, keep_metadata } = self.options;
-        CopyOptions { format, background, metadata: keep_metadata.map(Metadata::from_keep).into() }
+        let choice = keep_metadata.map(Metadata::from_keep);
+        CopyOptions {
+            format,
+            background,
+            metadata: MetadataPolicy::new(OutputKind::MarkedCopy, choice),
+        }
     }
 
     /// Returns the key of the prepared image in the cover cache.

@@ -37,7 +37,7 @@ fn round_trip() -> Result<(), StegoError> {
         format: OutputFormat::Auto,
         bits: None,
         seed: b"example 1",
-        metadata: MetadataPolicy::Auto,
+        metadata: MetadataPolicy::Drop,
         is_common: true,
     })?;
 

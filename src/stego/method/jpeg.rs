@@ -349,7 +349,7 @@ mod tests {
             format: crate::OutputFormat::Auto,
             bits: None,
             seed: b"seed",
-            metadata: crate::MetadataPolicy::Auto,
+            metadata: crate::MetadataPolicy::Drop,
             is_common: false,
         }
     }

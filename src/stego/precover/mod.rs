@@ -85,7 +85,6 @@ impl Precover {
 
 /// What a JPEG that is made from a cover's pixels needs to know of the cover's file.
 pub(crate) struct Conversion {
-    was_jpeg: bool,
     /// What the JPEG lacks, compared with the file.
     losses: Vec<Loss>,
     metadata: ImageMetadata,
@@ -98,7 +97,6 @@ impl Conversion {
     /// [`StegoError::TooLongForJpeg`], or [`StegoError::Image`] if the image cannot be decoded.
     pub fn decode(mut source: ImageFile<'_>) -> Result<(Self, Image)> {
         check_sides(&source)?;
-        let was_jpeg = is_jpeg(source.bytes());
         let is_lossy = source.is_lossy();
         let metadata = source.metadata();
         let mut losses = source.conversion_losses();
@@ -108,7 +106,7 @@ impl Conversion {
         let loses_depth = image.shape.sample_bytes > 1 && !is_lossy;
         losses.extend(loses_depth.then_some(Loss::BitDepth));
         losses.extend(metadata.needs_png_for_colour().then_some(Loss::ColourSpace));
-        Ok((Self { was_jpeg, losses, metadata }, image))
+        Ok((Self { losses, metadata }, image))
     }
 
     /// Converts the cover's opaque 8-bit `image` to sRGB, if it has another colour space.
@@ -121,10 +119,7 @@ impl Conversion {
     }
 
     /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks.
-    /// Unless the cover was a JPEG, it keeps texts and the date only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
-        let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
-        let policy = if is_dropped { MetadataPolicy::Drop } else { policy };
         let (metadata, mut removed) = self.metadata.filtered(OutputKind::StegoImage, policy);
         removed.retain(|loss| !self.losses.contains(loss));
         (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())
@@ -139,16 +134,10 @@ pub(crate) fn keep_metadata(
     policy: MetadataPolicy,
 ) -> (Vec<u8>, Vec<Loss>) {
     match policy {
-        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy),
-        MetadataPolicy::NoLocation => {
-            let (filtered, mut losses) =
-                metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy);
-            if filtered != stego {
-                losses.push(Loss::CameraHeader);
-            }
-            (filtered, losses)
+        MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
+            metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy)
         }
-        MetadataPolicy::Auto | MetadataPolicy::Keep => metadata::repair_after_embed(cover, stego),
+        MetadataPolicy::Keep => metadata::repair_after_embed(cover, stego),
     }
 }
 

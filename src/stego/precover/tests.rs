@@ -26,7 +26,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8]) -> EmbedParams<'a> {
         format: OutputFormat::Jpeg,
         bits: None,
         seed: b"seed",
-        metadata: MetadataPolicy::Auto,
+        metadata: MetadataPolicy::Drop,
         is_common: false,
     }
 }
@@ -235,7 +235,7 @@ fn orientation_is_applied_and_the_author_stays_only_on_request() {
     encoder.add_text_chunk("Author".to_owned(), "Ada Lovelace".to_owned()).unwrap();
     encoder.set_source_gamma(::png::ScaledFloat::new(1.0));
     encoder.write_header().unwrap().write_image_data(&noise(1, 160 * 96)).unwrap();
-    for (metadata, is_kept) in [(MetadataPolicy::Auto, false), (MetadataPolicy::Keep, true)] {
+    for (metadata, is_kept) in [(MetadataPolicy::Drop, false), (MetadataPolicy::Keep, true)] {
         let stego = embed(&EmbedParams { metadata, ..params(&file, b"secret") });
         let result = ImageFile::open(&stego.file).unwrap();
         assert_eq!([result.shape(), result.upright_shape()], [Shape::grey(96, 160); 2]);
@@ -248,7 +248,7 @@ fn orientation_is_applied_and_the_author_stays_only_on_request() {
 fn colour_profile_is_kept() {
     let cover = Precover::open(ImageFile::open(TRANSPARENT_AVIF).unwrap()).unwrap();
     let plain = compress(&decode(default_cover()), 85).unwrap().file;
-    let (file, _) = cover.conversion.add_metadata(&plain, MetadataPolicy::Auto);
+    let (file, _) = cover.conversion.add_metadata(&plain, MetadataPolicy::Drop);
     assert!(ImageFile::open(&file).unwrap().metadata().has_profile());
 }
 

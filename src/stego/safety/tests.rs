@@ -71,7 +71,7 @@ fn params<'a>(
         format: OutputFormat::Auto,
         bits: None,
         seed: b"seed",
-        metadata: MetadataPolicy::Auto,
+        metadata: MetadataPolicy::Drop,
         is_common: false,
     }
 }

@@ -56,7 +56,7 @@ const LOSSLESS_GROWTH_MAX: u64 = 5;
 const MERIT_MARGIN: f32 = 0.5;
 
 /// The user's choices for the copies of an image.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CopyOptions {
     /// The file format of the copies.
     pub format: CopyFormat,
@@ -64,6 +64,13 @@ pub struct CopyOptions {
     pub background: Option<Background>,
     /// Which of the original's metadata the copies keep.
     pub metadata: MetadataPolicy,
+}
+
+impl Default for CopyOptions {
+    fn default() -> Self {
+        let metadata = MetadataPolicy::new(OutputKind::MarkedCopy, None);
+        Self { format: CopyFormat::default(), background: None, metadata }
+    }
 }
 
 impl CopyOptions {

@@ -27,6 +27,7 @@ use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
+use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest, Servers};
 use stegcluster_ops::discovery::Cluster;
@@ -234,12 +235,16 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
         recipients: &recipients,
         layout: prepare_layout(args, &batch, recipients.len())?,
         out: args.out.as_deref(),
-        options: CopyOptions { format, background, metadata: metadata.into() },
+        options: CopyOptions {
+            format,
+            background,
+            metadata: MetadataPolicy::new(OutputKind::MarkedCopy, metadata),
+        },
     };
     let jobs = plan::plan(batch.take_images(), &delivery)?;
     let manifests = open_manifests(args, &delivery, &jobs)?;
     let cluster = args.servers.cluster()?;
-    let client = watermark_client(watermark_servers(&cluster)?);
+    let client = watermark_client(cluster.watermark_servers()?);
     warn_of_old_nodes(&cluster, client.servers());
     let marker = Marker {
         args,

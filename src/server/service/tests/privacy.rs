@@ -42,7 +42,7 @@ fn request(method: Method) -> EmbedRequest {
         format: OutputFormat::Auto,
         bits: None,
         needs_record: false,
-        metadata: MetadataPolicy::Auto,
+        metadata: MetadataPolicy::Drop,
         robust: false,
         wants_changes: false,
         response_form: ResponseForm::Raw,

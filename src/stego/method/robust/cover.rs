@@ -11,7 +11,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{luma, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy, OutputKind};
+use stegcluster_imaging::metadata::{ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::PdqHash;
 
@@ -83,19 +83,11 @@ impl<'a> RobustCover<'a> {
     }
 
     /// Gives a result of [`Self::write`] its metadata. Also returns what it lacks of the cover.
-    /// A robust secret is detectable anyway, so by default the file need not look untouched.
     pub fn finish(&self, stego: Vec<u8>, policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         match &self.source {
             Source::Converted { conversion, .. } => conversion.add_metadata(&stego, policy),
             Source::Original { file, has_stray_data } => {
-                let (stego, mut losses) = match policy {
-                    MetadataPolicy::Auto => {
-                        metadata::filter_jpeg(&stego, OutputKind::StegoImage, policy)
-                    }
-                    MetadataPolicy::Keep | MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
-                        crate::precover::keep_metadata(file, stego, policy)
-                    }
-                };
+                let (stego, mut losses) = crate::precover::keep_metadata(file, stego, policy);
                 losses.extend(has_stray_data.then_some(Loss::StrayData));
                 (stego, losses)
             }

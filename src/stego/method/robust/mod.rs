@@ -22,7 +22,6 @@ mod writer;
 
 use stegcluster_imaging::decode::{Image, ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::luma::luma;
-use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
 
 use self::cover::RobustCover;
@@ -118,10 +117,7 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
         },
         pdq: cover.pdq,
     };
-    Ok(stego.with_location_warnings(match params.metadata {
-        MetadataPolicy::Auto => MetadataPolicy::NoLocation,
-        chosen => chosen,
-    }))
+    Ok(stego.with_location_warnings(params.metadata))
 }
 
 /// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this

@@ -23,7 +23,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8]) -> EmbedParams<'a> {
         format: OutputFormat::Auto,
         bits: None,
         seed: b"seed",
-        metadata: MetadataPolicy::Auto,
+        metadata: MetadataPolicy::Drop,
         is_common: false,
     }
 }

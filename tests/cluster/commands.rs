@@ -140,7 +140,7 @@ fn commands_report_lost_quorum_despite_unreachable_hosts() {
             );
         }
         let last = machines.leader();
-        machines.check(last, "echo x | stegcluster embed - --out a.png", 0, &[]);
+        machines.check(last, "echo x | stegcluster embed - --no-passphrase --out a.png", 0, &[]);
         for peer in peers_of(last) {
             machines.lan().set_link(index_of(peer), "down");
         }
@@ -223,7 +223,7 @@ fn command_waits_for_a_node_that_is_starting() {
         // The limit is below the time for which the command waits.
         machines.wait("n1", "timeout 2 stegcluster records list", 124, &[]);
         machines.check("n2", "stegcluster records list", 4, &["no node runs on this host"]);
-        let hide = "echo noon | stegcluster embed - --out - | stegcluster extract - --out -";
+        let hide = "echo noon | stegcluster embed - --no-passphrase --out - | stegcluster extract - --out -";
         machines.check("n2", hide, 0, &["noon"]);
         machines.check("n2", "stegcluster capacity", 0, &["at most"]);
         machines.kill_nodes("n1");

@@ -113,7 +113,7 @@ fn rows_of_existing_copies_outlast_any_change_of_the_files() {
     for (change, flags, error) in [
         ("true", "--metadata none", "from other options"),
         ("echo >> new/out/anna/a.png", "", "anna/a.png exists already"),
-        ("$S embed list --force --out kit/a.png", "", "another image"),
+        ("$S embed list --no-passphrase --force --out kit/a.png", "", "another image"),
     ] {
         office.expect(&format!("{change}; {MARK} {flags}"), 1, error);
         assert_eq!(manifest(), extended, "{change}");
@@ -310,8 +310,12 @@ fn commands_use_pipes_and_spare_the_terminal() {
     office.expect("$S records get 000000000000", 1, "404");
 
     let on_terminal = |line: &str| format!("script -qec \"'$S' {line}\" /dev/null");
-    office.expect(r"printf '\033[8m' > secret; $S embed secret --out a/b.png", 0, "");
-    for line in ["embed secret", "extract a/b.png", "mark kit/a.png --for bob"] {
+    office.expect(
+        r"printf '\033[8m' > secret; $S embed secret --no-passphrase --out a/b.png",
+        0,
+        "",
+    );
+    for line in ["embed secret --no-passphrase", "extract a/b.png", "mark kit/a.png --for bob"] {
         office.expect(&on_terminal(&format!("{line} --out -")), 1, "would go to the terminal");
     }
     let forget = on_terminal("records forget --for anna");

@@ -38,7 +38,7 @@ fn arguments(command: &str) -> &'static str {
         "backup create" => "--out new.jsonl --force",
         "backup restore" | "backup verify" => "old.jsonl",
         "bench" => "--clients 1 --reqs 2 --cover photo.jpg",
-        "embed" => "note.txt --out new.png --force",
+        "embed" => "note.txt --no-passphrase --out new.png --force",
         "extract" => "old.png --out new.txt --force",
         "failover-drill" => "--iterations 1 --faults transfer",
         "kill-leader" => "--wait",
@@ -58,7 +58,7 @@ fn arguments(command: &str) -> &'static str {
 
 fn make_files(machines: &Machines) {
     let script = "mkdir old-node; touch old-node/identity.json; echo meet at noon > note.txt
-                  stegcluster embed note.txt --out old.png
+                  stegcluster embed note.txt --no-passphrase --out old.png
                   curl -sSf -o /dev/null -H 'Idempotency-Key: old' -F file=x 10.0.0.1:8081/api/v1/embed
                   stegcluster backup create --out old.jsonl";
     machines.check("n1", script, 0, &["written to"]);

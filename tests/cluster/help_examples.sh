@@ -79,7 +79,8 @@ run() {
       kill $!
       wait $!
       return ;;
-    *' -p '*) on_terminal "$example" 'otter pylon gravel mitten saffron\n' 'Passphrase' 'Repeat the passphrase'; return ;;
+    *' embed '*passphrase*) rm holiday.png ;;
+    *' -p '* | *' embed '*) on_terminal "$example" 'otter pylon gravel mitten saffron\n' 'Passphrase' 'Repeat the passphrase'; return ;;
     *--watch*) on_terminal "$example" '\003' 'can lose' || [ $? = 130 ]; return ;;
     *' recover --data-dir'* | *' start-over --data-dir'*) start_cluster; stop_all ;;
     *' recover '*) start_cluster; stop_all; export STEGCLUSTER_DATA_DIR=data/n1 ;;
@@ -89,7 +90,7 @@ run() {
     *'members remove'* | *'members invite'*) start_cluster ;;
     *'members add'*) start_cluster; start_n4 ;;
     *'records get'*) example="${example% *} $(stegcluster records list --limit 1 --json | jq -r .record.id)" ;;
-    *'backup create'* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
+    *'backup create'*) rm ledger.jsonl ;;
     *--head*) example=${example/5f0c.../$(grep -oE '[0-9a-f]{64}' backup.log | head -1)} ;;
     *' extract '*--passphrase-file*)
       stegcluster embed letter.pdf --passphrase-file key.txt --force --out holiday.png
@@ -133,9 +134,9 @@ make_results() {
   cd "$TEMPLATE"
   stegcluster mark photo.jpg --for anna --format png --out - > leaked.png
   cp leaked.png downloads
-  stegcluster embed letter.pdf --out holiday.png
-  tar c letters | stegcluster embed - --out letters.png
-  for name in a b; do stegcluster embed letters/$name.pdf --out images/$name.png; done
+  stegcluster embed letter.pdf --no-passphrase --out holiday.png
+  tar c letters | stegcluster embed - --no-passphrase --out letters.png
+  for name in a b; do stegcluster embed letters/$name.pdf --no-passphrase --out images/$name.png; done
   stegcluster backup create --out ledger.jsonl > backup.log
   for copy in kept/secret old/cluster.secret; do cp "$HOME/data/n1/cluster.secret" $copy; done
 }

@@ -142,7 +142,8 @@ fn secret_in_a_marked_copy_does_not_hide_the_recipient() {
     let (secret, copy) = (space.write("secret", b"noon"), space.path("photo.anna.jpg"));
     let (misnamed, stego) = (space.path("stego.webp"), space.path("stego.jpg"));
     let embed = |out| {
-        let args = ["embed", &secret, "--cover", &copy, "--out", out].map(str::to_owned);
+        let args = ["embed", &secret, "--no-passphrase", "--cover", &copy, "--out", out]
+            .map(str::to_owned);
         command(&args).output().unwrap()
     };
     let refused = embed(&misnamed);

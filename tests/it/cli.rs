@@ -259,7 +259,7 @@ fn extract_continues_after_a_failure_and_keeps_each_file() {
         let secret = path(&format!("{name}/letter.txt"));
         std::fs::write(&secret, name).unwrap();
         let image = path(&format!("{name}.png"));
-        let output = stegcluster(&["embed", &secret, "--out", &image], &[]);
+        let output = stegcluster(&["embed", &secret, "--no-passphrase", "--out", &image], &[]);
         assert!(output.status.success(), "{}", stderr(&output));
     }
     let images = ["missing.png", "one.png", "two.png"].map(path);
@@ -282,7 +282,9 @@ fn extracted_file_is_private_and_has_a_visible_name() {
     let secret = path("a\u{202e}fdp.exe");
     let image = path("image.png");
     std::fs::write(&secret, "noon").unwrap();
-    assert!(stegcluster(&["embed", &secret, "--out", &image], &[]).status.success());
+    assert!(
+        stegcluster(&["embed", &secret, "--no-passphrase", "--out", &image], &[]).status.success()
+    );
     let output = stegcluster(&["extract", &image, "--out", &path("")], &[]);
     assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(std::fs::metadata(path("afdp.exe")).unwrap().permissions().mode() & 0o777, 0o600);

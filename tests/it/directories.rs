@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 fn embedded() -> Workspace {
     let dir = Workspace::new();
     dir.write("letters/a.txt", "first");
-    dir.ok("mkdir out; tar cf letters.tar letters; $EMBED letters.tar --out a.png");
+    dir.ok("mkdir out; tar cf letters.tar letters; $EMBED_PLAIN letters.tar --out a.png");
     dir
 }
 
@@ -53,5 +53,5 @@ fn nothing_is_overwritten_silently_or_through_a_link() {
 
 #[test]
 fn a_directory_is_refused_with_advice() {
-    Workspace::new().fails("mkdir d; $EMBED d --out a.png", "d is a directory; pack it");
+    Workspace::new().fails("mkdir d; $EMBED_PLAIN d --out a.png", "d is a directory; pack it");
 }

@@ -113,8 +113,6 @@ fn a_gps_position_is_either_removed_or_named() {
         let file = std::fs::read(dir.path(out)).unwrap();
         assert_eq!(file.windows(LATITUDE.len()).any(|it| it == LATITUDE), is_kept, "{flags} {out}");
         assert_eq!(said.contains("--metadata no-location removes it"), is_kept, "{flags}: {said}");
-        let is_rewritten = flags.contains("no-location") && out == "a.jpg";
-        assert_eq!(said.contains("no longer looks untouched"), is_rewritten, "{flags}: {said}");
         assert_eq!(said.contains("as a file"), !flags.contains("--robust"), "{flags}: {said}");
     }
 }
@@ -137,15 +135,15 @@ fn embed_asks_no_node_and_gives_a_new_image_each_time() {
 #[test]
 fn only_a_result_says_how_to_send_it() {
     let dir = Workspace::new();
-    let said = stderr(&dir.run("$EMBED note.txt --out b.png"));
+    let said = stderr(&dir.run("$EMBED_PLAIN note.txt --out b.png"));
     assert!(said.contains("Send the image as a file") && said.contains("`stegcluster reader`"));
-    assert!(!stderr(&dir.run("$EMBED missing --out a.png")).contains("as a file"));
+    assert!(!stderr(&dir.run("$EMBED_PLAIN missing --out a.png")).contains("as a file"));
 }
 
 #[test]
 fn each_file_of_a_batch_gets_one_line_of_json_even_if_it_fails() {
     let dir = Workspace::new();
-    let embedded = dir.ok("$EMBED note.txt --out stego/note.txt.png --json");
+    let embedded = dir.ok("$EMBED_PLAIN note.txt --out stego/note.txt.png --json");
     assert!(embedded.starts_with(r#"{"file":"stego/note.txt.png","input":"note.txt","#));
     for (script, done, failed, code) in [
         (

@@ -168,7 +168,7 @@ fn commands_about_files_print_one_line_for_each_input() {
     let dir = Workspace::new();
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/0.2.0/backup.jsonl");
     dir.write("backup.jsonl", std::fs::read(backup).unwrap());
-    dir.ok("$EMBED note.txt --out stego/note.txt.png");
+    dir.ok("$EMBED_PLAIN note.txt --out stego/note.txt.png");
     for (command, input, file) in [
         ("extract --out secrets/", "stego/note.txt.png", "secrets/note.txt"),
         ("capacity", "cover.png", "cover.png"),

@@ -147,16 +147,33 @@ pub(crate) fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str
 }
 
 #[test]
+fn script_must_give_a_passphrase_or_decline_it() {
+    let dir = Workspace::new();
+    for (flags, advice) in [
+        ("--out a.png", "--passphrase-file FILE, or add --no-passphrase"),
+        ("--robust --out a.jpg", "--robust needs a passphrase"),
+        ("--robust --no-passphrase --out a.jpg", "cannot be used with"),
+    ] {
+        let output = dir.run(&format!("$EMBED note.txt {flags}"));
+        assert_eq!(output.status.code(), Some(2), "{flags}");
+        assert!(stderr(&output).contains(advice), "{}", stderr(&output));
+    }
+    assert_eq!(dir.ok("ls"), "cover.png\nnote.txt\n");
+    let declined = dir.run("$EMBED_PLAIN note.txt --out a.png");
+    assert!(declined.status.success() && !stderr(&declined).contains("warning"));
+}
+
+#[test]
 fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
     if !has_terminal() {
         return;
     }
     let dir = Workspace::new();
     let dialogue = [("Passphrase: ", "zebrx\x7fa\u{301}\n"), ("passphrase: ", "zebr\u{e1}\n")];
-    let screen = on_terminal(&dir, "$EMBED - -p --out a.png < note.txt", &dialogue);
+    let screen = on_terminal(&dir, "$EMBED - --out a.png < note.txt", &dialogue);
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
 
-    dir.ok("$EMBED note.txt --out plain.png; cp a.png b.png; mkdir out");
+    dir.ok("$EMBED_PLAIN note.txt --out plain.png; cp a.png b.png; mkdir out");
     let dialogue = [("Passphrase for a.png: ", "zebr\u{e1}\n")];
     let screen = on_terminal(&dir, "$EXTRACT a.png b.png --out out", &dialogue);
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
@@ -181,7 +198,7 @@ fn an_empty_answer_generates_a_passphrase_that_only_the_terminal_shows() {
     }
     let dir = Workspace::new();
     let generate = || {
-        let script = "$EMBED note.txt -p --force --out a.png >log 2>&1";
+        let script = "$EMBED note.txt --force --out a.png >log 2>&1";
         let screen = on_terminal(&dir, script, &[("Passphrase: ", "\n")]);
         let line = screen.lines().find(|line| line.starts_with("    "));
         line.unwrap_or_else(|| panic!("{screen}")).trim().to_owned()
@@ -237,7 +254,7 @@ fn ctrl_c_at_the_prompt_of_extract_skips_the_remaining_images() {
         return;
     }
     let dir = Workspace::new();
-    dir.ok("$EMBED note.txt --out plain.png");
+    dir.ok("$EMBED_PLAIN note.txt --out plain.png");
     let screen =
         on_terminal(&dir, "$EXTRACT cover.png plain.png --out out/", &[("cover.png: ", "\x03")]);
     assert!(screen.ends_with("exit 130") && !dir.path("out/note.txt").exists(), "{screen}");

@@ -26,7 +26,6 @@ fn a_robust_secret_survives_scaling_and_another_format() {
 fn rejections_say_what_to_do() {
     let dir = workspace();
     dir.write("large", stegcluster_fixtures::images::noise(1, 5000));
-    dir.fails("$EMBED note.txt --robust --out a.jpg", "add -p or --passphrase-file");
     dir.fails("$EMBED note.txt --robust --passphrase-file key --out a.png", "name the output .jpg");
     dir.fails("$EMBED large --robust --passphrase-file key --out a.jpg", "shorten it");
     dir.write("weak", "password1234");

@@ -33,8 +33,8 @@ impl Workspace {
         fs::write(path, content).unwrap();
     }
 
-    /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EXTRACT` and `$CAPACITY` are
-    /// the commands.
+    /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EMBED_PLAIN`, `$EXTRACT`
+    /// and `$CAPACITY` are the commands.
     pub fn command(&self, program: &str) -> Command {
         // The shell splits these variables into words, so they cannot hold a path with a space.
         let bin = Path::new(env!("CARGO_BIN_EXE_stegcluster")).parent().unwrap().display();
@@ -43,6 +43,7 @@ impl Workspace {
         command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
         command.env("S", "stegcluster");
         command.env("EMBED", "stegcluster embed --cover cover.png");
+        command.env("EMBED_PLAIN", "stegcluster embed --cover cover.png --no-passphrase");
         command.env("EXTRACT", "stegcluster extract");
         command.env("CAPACITY", "stegcluster capacity");
         command

@@ -16,7 +16,7 @@ use stegcluster_types::{EmbedSummary, Metadata, Method, OutputFormat};
 use zeroize::Zeroizing;
 
 use super::failure;
-use super::passphrase::{NewPassphrase, PassphraseArgs};
+use super::passphrase::{self, NewPassphrase, PassphraseArgs, PassphraseSource};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio};
 use crate::output::destination::Destination;
@@ -25,6 +25,10 @@ use crate::{output, process};
 /// The size of the random seed, from which the salt and the nonce derive.
 const SEED_BYTES: usize = 32;
 
+const NEEDS_PASSPHRASE: &str = "there is no terminal to ask for a passphrase; give one with \
+    --passphrase-file FILE, or add --no-passphrase if anybody may extract the secret";
+const ROBUST_NEEDS_PASSPHRASE: &str = "--robust needs a passphrase, and there is no terminal to \
+    ask for one; give one with --passphrase-file FILE";
 const SEND_AS_FILE: &str =
     "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
 const GET_READER: &str =
@@ -35,18 +39,20 @@ const GET_READER: &str =
 /// The file that you hide is called the secret, and the image that hides it is the cover. The
 /// result is the stego image, which looks like the cover.
 ///
+/// The secret is encrypted with a passphrase. On a terminal, the command asks for one, and Enter
+/// makes a random one. A script passes --passphrase-file, or --no-passphrase.
+///
 /// Needs no server, and records nothing. A node makes a record only if it embeds the file itself,
 /// for the dashboard or the HTTP API. To hide several files, pack them into one archive first.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster embed letter.pdf --out holiday.png
-  stegcluster embed letter.pdf --cover photo.jpg -p --out holiday.jpg
+  stegcluster embed letter.pdf --cover photo.jpg --out holiday.jpg
   stegcluster embed letter.pdf --passphrase-file key.txt --out holiday.png
   stegcluster embed letter.pdf --cover phone.heic --out holiday.jpg
-  stegcluster embed note.txt --cover photo.jpg --robust -p --out holiday.jpg
-  stegcluster embed letter.pdf --method lsb --out holiday.png
-  tar c letters | stegcluster embed - --cover photo.jpg --out holiday.jpg
-  echo 'meet at noon' | stegcluster embed - --out - > holiday.png")]
+  stegcluster embed note.txt --cover photo.jpg --robust --out holiday.jpg
+  stegcluster embed letter.pdf --no-passphrase --method lsb --out holiday.png
+  tar c letters | stegcluster embed - --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
+  echo 'meet at noon' | stegcluster embed - --no-passphrase --out - > holiday.png")]
 pub struct EmbedArgs {
     /// The file to embed, or `-` for standard input
     secret: PathBuf,
@@ -82,7 +88,7 @@ pub struct EmbedArgs {
     ///
     /// The secret survives scaling and recompression, but not cropping. The result is a JPEG. An
     /// analysis can detect that the image hides something, but cannot read it without the
-    /// passphrase. The passphrase must be hard to guess: use -p, and press Enter to get a random
+    /// passphrase. The passphrase must be hard to guess: press Enter at the prompt to get a random
     /// one.
     #[arg(long, conflicts_with_all = ["method", "bits"])]
     robust: bool,
@@ -111,9 +117,15 @@ pub struct EmbedArgs {
 /// The flags conflict, the cover or the passphrase cannot be read, or the output file exists.
 pub fn run(args: &EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
-    let has_key = !args.robust || args.passphrase.is_given();
-    anyhow::ensure!(has_key, "--robust needs a passphrase; add -p or --passphrase-file");
-    let source = args.passphrase.source()?;
+    let mut source = args.passphrase.source()?;
+    if source.is_none() && !args.no_passphrase {
+        let mut inputs = args.cover.iter().chain([&args.secret]);
+        if !passphrase::can_ask(inputs.any(|input| files::is_stdin(input))) {
+            let advice = if args.robust { ROBUST_NEEDS_PASSPHRASE } else { NEEDS_PASSPHRASE };
+            return Ok(output::fail(exit::USAGE, &advice));
+        }
+        source = Some(PassphraseSource::Prompt);
+    }
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
         ("the cover", args.cover.as_slice()),
@@ -185,7 +197,10 @@ fn embed(
     let kind = if args.robust { EmbedKind::Robust } else { EmbedKind::Ordinary };
     let info = params.cover.open().map_err(StegoError::Image)?.info();
     let job = Codec::plan(&params, kind, &info)?;
-    Ok(Codec::new(CoverCache::new(0)).run(job, &params)?)
+    let mut outcome = Codec::new(CoverCache::new(0)).run(job, &params)?;
+    // The user has declined a passphrase.
+    outcome.stego.warnings.retain(|warning| *warning != EmbedWarning::Risk(Risk::NoPassphrase));
+    Ok(outcome)
 }
 
 fn print_result(args: &EmbedArgs, summary: &EmbedSummary) -> Result<()> {

@@ -27,7 +27,7 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Flags that say where the passphrase comes from.
 #[derive(Debug, clap::Args)]
 pub struct PassphraseArgs {
-    /// Ask for the passphrase on the terminal
+    /// Ask for the passphrase on the terminal, even if standard input is redirected
     #[arg(long, short, conflicts_with = "passphrase_file")]
     passphrase: bool,
     /// Read the passphrase from this file, or `-` for standard input. The whole file is the
@@ -37,11 +37,6 @@ pub struct PassphraseArgs {
 }
 
 impl PassphraseArgs {
-    /// Returns true if one of the flags is given.
-    pub fn is_given(&self) -> bool {
-        self.passphrase || self.passphrase_file.is_some()
-    }
-
     /// Returns where the passphrase comes from.
     ///
     /// # Errors
@@ -50,7 +45,7 @@ impl PassphraseArgs {
         if let Some(file) = self.file() {
             return Ok(Some(PassphraseSource::File(file)));
         }
-        if !self.is_given() {
+        if !self.passphrase && self.passphrase_file.is_none() {
             return Ok(None);
         }
         check_no_value()?;
@@ -206,9 +201,9 @@ pub fn read(path: &Path) -> Result<Passphrase> {
 }
 
 /// Returns true if a user is there to answer a prompt that no flag has asked for. A redirected
-/// standard input indicates a script, unless it carries the image.
-pub fn can_ask(stdin_has_image: bool) -> bool {
-    let is_attended = io::stdin().is_terminal() || stdin_has_image && io::stderr().is_terminal();
+/// standard input indicates a script, unless it carries one of the command's files.
+pub fn can_ask(stdin_has_file: bool) -> bool {
+    let is_attended = io::stdin().is_terminal() || stdin_has_file && io::stderr().is_terminal();
     // A prompt would suspend a background job.
     let is_in_foreground = terminal().is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
     is_attended && is_in_foreground

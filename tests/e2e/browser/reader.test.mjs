@@ -27,6 +27,7 @@ function write(name, content) {
 }
 
 function embed(name, secret, ...flags) {
+  if (!flags.includes("--passphrase-file")) flags.push("--no-passphrase");
   execFileSync(STEGCLUSTER, ["embed", secret, "--out", join(dir, name), ...flags], { stdio: "pipe" });
   return join(dir, name);
 }

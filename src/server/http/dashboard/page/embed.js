@@ -45,7 +45,7 @@ const chosenMethod = () => (isRobust() ? "" : form.elements.method.value);
 /** Adapts the form to the answer about a messenger. */
 function showRobustness() {
   form.elements.method.disabled = isRobust();
-  setText(byId("embed-pass-note"), isRobust() ? "needed for a messenger; encrypts the secret" : "optional; encrypts the secret");
+  setText(byId("embed-pass-note"), isRobust() ? "needed for a messenger" : "without one, anybody can extract the secret");
 }
 
 // ---- Capacity ----
@@ -134,8 +134,12 @@ function generatePassphrase() {
   const input = form.elements.passphrase;
   input.value = Array.from({ length: WORDS }, word).join(" ");
   if (input.type === "password") form.querySelector("button.reveal").click();
-  input.dispatchEvent(new Event("input", { bubbles: true }));
-  input.select();
+}
+
+function replacePassphrase() {
+  generatePassphrase();
+  form.elements.passphrase.dispatchEvent(new Event("input", { bubbles: true }));
+  form.elements.passphrase.select();
 }
 
 // ---- Sending, and the result ----
@@ -163,6 +167,7 @@ async function embed({ signal, progress, show }) {
   const comparison = h("div", { class: "images" }, figure(showBlob(h("img", { alt: "" }), stego), "With the secret"));
   show(
     resultHead("Embedded", downloadLink("embed-download", "Download the image", stego, name)),
+    passphraseNote(fields.passphrase),
     response.robust ? null : h("p", { id: "embed-advice", class: "note" }, "Send the image as a file. A messenger recompresses photos, which destroys the secret."),
     h("p", { class: "note unless-gone" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
     ...warningNotes(response.warnings),
@@ -173,12 +178,18 @@ async function embed({ signal, progress, show }) {
   comparison.append(...figures);
 }
 
+/** Repeats a passphrase that the form shows, because the user may not have noticed it there. */
+function passphraseNote(passphrase) {
+  if (!passphrase || form.elements.passphrase.type === "password") return null;
+  return h("p", { id: "embed-passphrase", class: "note" }, "The receiver needs the passphrase ", h("strong", {}, passphrase), ". Nobody stores it, so write it down, and send it another way than the image.");
+}
+
 const figure = (picture, caption) => h("figure", {}, h("div", { class: "frame" }, picture), h("figcaption", {}, caption));
 
 function details({ record, request_id, node, robust, method, cover_info, secret_size_bytes, payload_size_bytes, sha256 }) {
   const bits = method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "";
   return facts([
-    ["Record", record ? code(request_id) : "none, because the node reaches too few other nodes"],
+    ["Record", record ? code(request_id) : "none"],
     ["Created by", node],
     ["Method", robust ? "robust" : method + bits],
     ["Secret", robust ? bytes(secret_size_bytes) : `${bytes(secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],
@@ -239,7 +250,8 @@ export function startEmbed() {
   onShown("embed", showCapacity);
   // A browser may restore the answer after a reload.
   onShown("embed", showRobustness);
-  byId("embed-generate").addEventListener("click", generatePassphrase);
+  generatePassphrase();
+  byId("embed-generate").addEventListener("click", replacePassphrase);
   const builtIn = new Outcome(byId("built-in"));
   form.querySelector("details").addEventListener("toggle", ({ target }) => {
     if (target.open) builtIn.run("load the built-in images", async ({ show }) => show(...(await Promise.all(BUILT_IN_INDEXES.map(offerBuiltInCover)))));

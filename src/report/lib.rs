@@ -8,6 +8,7 @@ mod diagram;
 pub mod frame;
 mod page;
 pub mod plot;
+mod redaction;
 mod text;
 
 pub use self::diagram::diagram;

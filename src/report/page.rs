@@ -18,20 +18,23 @@ use stegcluster_imaging::preview::Preview;
 use stegcluster_types::{Digest, ForgeryCheck};
 
 use super::frame::{self, facts};
-use super::text::{Entry, Summary, changes, odds, percent, recipient};
+use super::redaction::without_other_recipients;
+use super::text::{Entry, Summary, changes, odds, percent, recipient, summary};
 use crate::plot::{Axis, Figure, Series, SeriesStyle, colours};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
-/// An original has no watermark, so the page shows it no larger than necessary.
-const ORIGINAL_SIDE_PIXELS_MAX: u32 = 800;
-/// Up to this many copies, the plot has their recipients on its axis. Otherwise it has their ranks.
+/// An original has no watermark, so the page shows it too small to be of use.
+const ORIGINAL_SIDE_PIXELS_MAX: u32 = 128;
+/// An original is also scaled down by at least this factor, because it may be small itself.
+const ORIGINAL_REDUCTION_MIN: u32 = 4;
+/// Up to this many copies, the plot has a label for each on its axis.
 const AXIS_NAMES_MAX: usize = 8;
 /// The table lists this many of the best scores, and every named copy.
 const TABLE_SCORES: usize = 10;
 
 const LIMITS: [&str; 7] = [
-    "A match proves that the image was made from the recipient's copy, or from a smaller version \
-     of that copy that somebody published. It does not prove who leaked it.",
+    "A match shows that the image has the watermark of the recipient's copy. It may come from the \
+     copy itself, or from a version of it that somebody published. It does not prove who leaked it.",
     "Anybody who has the recipient's copy, or a large version of it that was published, can pass \
      it on. They can also forge an image that is traced to that recipient. A trace cannot detect \
      a forgery that was made from the copy or from a large version.",
@@ -57,8 +60,8 @@ pub struct Report<'a> {
     pub originals: &'a BTreeMap<Digest, &'a [u8]>,
     /// The result of tracing `file`.
     pub response: &'a TraceResponse,
-    /// The same result in words.
-    pub summary: &'a Summary,
+    /// True if the trace had originals.
+    pub has_originals: bool,
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
     /// The time of the trace, in milliseconds since 1970.
@@ -66,13 +69,19 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Returns the page. An image that cannot be decoded is replaced by a note.
+    /// Returns the page, which can be handed to the accused: it has only the recipients that the
+    /// trace names. An image that cannot be decoded is replaced by a note.
     pub fn html(&self) -> String {
+        Report { response: &without_other_recipients(self.response), ..*self }.render()
+    }
+
+    fn render(&self) -> String {
         let response = self.response;
+        let summary = summary(response, self.has_originals);
         let (other_images, entries): (Vec<_>, Vec<_>) =
-            self.summary.entries.iter().partition(|entry| entry.is_other_image);
+            summary.entries.iter().partition(|entry| entry.is_other_image);
         let body = html! {
-            (self.header())
+            (self.header(&summary))
             main {
                 (self.figures())
                 h2 { "The evidence" }
@@ -102,16 +111,13 @@ impl Report<'_> {
     }
 
     /// Returns the verdict, and what it does not mean.
-    fn header(&self) -> Markup {
+    fn header(&self, summary: &Summary) -> Markup {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
         let verdict = match (response.is_traced(), &names[..], response.matched) {
             (true, [], _) => "Made by this cluster, without a recipient".to_owned(),
-            (true, [name], _) => format!("Made from the copy for {name}"),
-            (true, [first @ .., last], _) => {
-                format!("Made from the copies for {} and {last}", first.join(", "))
-            }
+            (true, ..) => capitalised(summary.entries.first().map_or("", |it| &it.headline)),
             (false, _, MatchKind::Forgery) => {
                 "Nobody is named: the watermark does not match the image".to_owned()
             }
@@ -151,7 +157,12 @@ impl Report<'_> {
         let has_outline = images.iter().any(|image| is_visible(&image.outline, size));
         let note = if has_outline { ". An outline shows where an image lies." } else { "" };
         let caption = format!("The traced file, {}{note}", self.name);
-        let traced_file = figure(self.file, LEAK_SIDE_PIXELS_MAX, &caption, outlines);
+        // A recorded image without anybody's watermark may be the original.
+        let side_pixels_max = match self.response.matched {
+            MatchKind::Similar => original_side_pixels(size),
+            _ => LEAK_SIDE_PIXELS_MAX,
+        };
+        let traced_file = figure(self.file, side_pixels_max, &caption, outlines);
         html! {
             div class="figures" {
                 (traced_file)
@@ -193,8 +204,18 @@ fn original_figure(number: usize, image: &TracedImage, original: &[u8]) -> Marku
         }
     };
     let note = corners.map_or("", |_| " Parts outside the traced file are pale.");
-    let caption = format!("The original of image {number}.{note}");
-    figure(original, ORIGINAL_SIDE_PIXELS_MAX, &caption, overlay)
+    let caption = format!("The original of image {number}, at a very low resolution.{note}");
+    figure(original, original_side_pixels([image.width, image.height]), &caption, overlay)
+}
+
+/// Returns the longer side of the picture of an unmarked image of this size.
+fn original_side_pixels([width, height]: [u32; 2]) -> u32 {
+    (width.max(height) / ORIGINAL_REDUCTION_MIN).clamp(1, ORIGINAL_SIDE_PIXELS_MAX)
+}
+
+fn capitalised(text: &str) -> String {
+    let mut characters = text.chars();
+    characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
 }
 
 /// Returns an image with a caption. `overlay` gets its upright size, and returns SVG in its pixels.
@@ -317,6 +338,9 @@ fn describe_detail(check: ForgeryCheck) -> &'static str {
 }
 
 fn score_name(score: &CopyScore) -> &str {
+    if !score.named {
+        return "not disclosed";
+    }
     score.recipient.as_ref().map_or(Recipient::ERASED, Recipient::as_str)
 }
 
@@ -331,9 +355,12 @@ struct ScoreAxis {
 
 impl ScoreAxis {
     fn by_name(scores: &[CopyScore]) -> Self {
-        let names = scores.iter().map(|score| score_name(score).to_owned()).collect();
+        let label = |(rank, score): (usize, &CopyScore)| {
+            if score.named { score_name(score).to_owned() } else { format!("#{rank}") }
+        };
+        let names = (1..).zip(scores).map(label).collect();
         Self {
-            axis: Axis::categorical("Recipient", names),
+            axis: Axis::categorical("Copies, best first", names),
             first_x: 0.0,
             ends: [-0.6, scores.len().max(1) as f64 - 0.4],
         }
@@ -458,13 +485,13 @@ mod tests {
     use stegcluster_fixtures::images::PHOTO;
     use stegcluster_fixtures::traces::{copy, lead, naming};
 
-    use super::super::text::summary;
     use super::*;
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);
-        let summary = &summary(&response.clone().with_findings(true), true);
-        Report { name, file, originals, response, summary, is_stale: false, time_ms: 0 }.html()
+        let response = &response.clone().with_findings(true);
+        Report { name, file, originals, response, has_originals: true, is_stale: false, time_ms: 0 }
+            .html()
     }
 
     #[test]
@@ -481,7 +508,9 @@ mod tests {
             .push(stegcluster_types::Warning::new("hostile", format!("{HOSTILE}\u{202e}")));
         let page = html(&format!("{HOSTILE}\u{202e}"), PHOTO, &response);
         assert!(!page.contains("<script") && !page.contains('\u{202e}'));
-        assert!(page.contains("<h1>Made from the copy for &quot;&gt;&lt;script&gt;&amp;</h1>"));
+        assert!(page.contains(
+            "<h1>Has the watermark of the copy made for &quot;&gt;&lt;script&gt;&amp;</h1>"
+        ));
         let links = page.split("href=").skip(1).collect_vec();
         assert!(links.len() == 2 && links.iter().all(|link| link.starts_with("\"data:image/")));
     }
@@ -506,6 +535,42 @@ mod tests {
         let (verdict, rest) = page.split_once("Other images in the file").unwrap();
         assert!(!verdict.contains("not proof") && rest.contains("lead, not proof"), "{page}");
         assert!(!page.contains(&format!("record {}", other.id)), "{page}");
+    }
+
+    #[test]
+    fn page_has_only_the_named_recipients() {
+        let mut response =
+            naming(&[&[&copy("anna", "a"), &copy("bob", "a")], &[&copy("eve", "e")]]);
+        response.records.truncate(1);
+        response.images[0].scores[1].named = false;
+        response.images[1].scores[0].named = false;
+        for (kind, name) in [(LeadKind::Unconfirmed, "carl"), (LeadKind::Forgery, "dora")] {
+            response.leads.extend(lead(kind, &copy(name, "a")).leads);
+        }
+        response.file_record = Some(copy("fritz", "a").into());
+        let page = html("leak.png", b"", &response);
+        let text = page.split("data:image").map(|it| it.split_once('"').unwrap().1).join("");
+        assert!(text.contains("made for anna") && text.contains("lead, not proof"), "{text}");
+        for name in ["bob", "carl", "dora", "eve.", ">eve", "fritz"] {
+            assert!(!text.contains(name), "{name}: {text}");
+        }
+    }
+
+    #[test]
+    fn unmarked_image_is_only_a_thumbnail() {
+        let sides = |response: &TraceResponse| {
+            let page = html("leak.png", PHOTO, response);
+            let pictures = page.split("base64,").skip(1).map(|it| it.split('"').next().unwrap());
+            let files = pictures.map(|it| STANDARD.decode(it).unwrap());
+            files.map(|it| Preview::new(&it, u32::MAX).unwrap().source_size[0]).collect_vec()
+        };
+        let mut named = naming(&[&[&copy("anna", "a")]]);
+        (named.images[0].width, named.images[0].height) = (4000, 3000);
+        assert_eq!(sides(&named), [512, 128]);
+        let mut original = lead(LeadKind::Original, &copy("anna", "a"));
+        (original.matched, original.size) = (MatchKind::Similar, Some([512, 512]));
+        assert_eq!(sides(&original), [128]);
+        assert_eq!(original_side_pixels([200, 160]), 50);
     }
 
     #[test]

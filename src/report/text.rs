@@ -4,7 +4,7 @@
 use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::trace::{
-    COPY_SUBTRACTED, CopyScore, DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceGeometry,
+    COPY_SUBTRACTED, CopyScore, DetectionMode, Finding, Lead, LeadKind, TraceGeometry,
     TraceResponse, TracedImage, caveat,
 };
 use stegcluster_types::Remedy;
@@ -59,6 +59,8 @@ impl Summary {
 struct ProvedFinding<'a> {
     image: Option<&'a TracedImage>,
     copies: Vec<&'a RecordView>,
+    /// `None` for a stego image, which has no recipient.
+    headline: Option<String>,
 }
 
 /// Words `response`. `has_originals` is true if the trace had originals.
@@ -68,7 +70,10 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
     if findings.len() > 1 {
         let copies = findings.iter().flat_map(|finding| &finding.copies);
         let names = copies.map(|view| recipient(view)).unique().join(", ");
-        let mut entry = Entry::new(format!("shows {} marked images, for {names}", findings.len()));
+        let mut entry = Entry::new(format!(
+            "shows {} marked images, with the watermarks of the copies made for {names}",
+            findings.len()
+        ));
         if !has_originals {
             entry.details.push("add the originals to find more".to_owned());
         }
@@ -80,7 +85,7 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
         let is_unproved_image = response.is_traced() && finding.records.is_empty();
         let leads = finding.leads.iter().filter_map(|&lead| response.leads.get(lead));
         for lead in leads {
-            let entry = lead_entry(lead, is_unproved_image && lead.record.is_some());
+            let entry = lead_entry(lead, is_unproved_image && lead.kind != LeadKind::Unrecorded);
             match lead_entries.last_mut() {
                 // Many files of one image give the same lead.
                 Some(last) if last.headline == entry.headline => last.details.extend(entry.details),
@@ -131,35 +136,34 @@ fn proved_findings(response: &TraceResponse) -> Vec<ProvedFinding<'_>> {
     let resolve = |finding: &Finding| ProvedFinding {
         image: finding.images.first().and_then(|&image| response.images.get(image)),
         copies: finding.records.iter().filter_map(|&record| response.records.get(record)).collect(),
+        headline: response.headline(finding),
     };
     response.findings.iter().map(resolve).filter(|finding| !finding.copies.is_empty()).collect()
 }
 
 impl ProvedFinding<'_> {
     fn entry(&self, response: &TraceResponse, has_originals: bool) -> Entry {
-        let is_file = |view: &&RecordView| {
-            response.matched == MatchKind::Exact && view.record.stego_sha256 == response.sha256
-        };
+        let is_file = |view: &&RecordView| response.is_file_of(view);
         let file = self.copies.iter().copied().find(is_file);
         if let (Some(file), 1) = (file, self.copies.len()) {
-            let headline = format!("{}, unchanged", subject(file));
+            let headline = self.headline.clone();
+            let headline = headline.unwrap_or_else(|| format!("{}, unchanged", subject(file)));
             let details = [Some(origin(file)), image_fact(file)].into_iter().flatten().collect();
             return Entry { details, ..Entry::new(headline) };
         }
         let scores =
             || response.images.iter().flat_map(TracedImage::named).filter(|score| self.has(score));
-        let chance = scores().filter_map(|score| score.chance).reduce(f64::max).or(response.chance);
-
-        let Entry { headline, mut details, .. } = self.names();
+        let mut details = match self.copies[..] {
+            [only] => vec![origin(only)],
+            _ => self.copies.iter().map(|view| self.describe(view)).collect(),
+        };
         let partial = self.image.filter(|image| image.similarity < SIMILARITY_SHOWN);
         let facts = [
             self.copies.first().copied().and_then(image_fact),
-            file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
             self.image.and_then(|image| changes(&image.view)),
             partial.map(|image| {
                 format!("only {} of it matches the recorded image", percent(image.similarity))
             }),
-            chance.map(|chance| format!("chance of a coincidence: {}", odds(chance))),
         ];
         details.extend(facts.into_iter().flatten());
 
@@ -188,35 +192,18 @@ impl ProvedFinding<'_> {
                 ));
             }
             let chance = own().filter_map(|score| score.chance_if_forged).reduce(f64::min);
-            if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
-                let name = recipient(view);
-                let odds = odds(chance);
+            if chance.is_some_and(|it| it > CHANCE_MIN) && !is_file(view) {
                 details.push(format!(
-                    "the evidence for {name} partly relies on the watermark's periodic pattern, \
-                     which can be forged; the chance that one such forgery succeeds is \
-                     {odds}{advice}"
+                    "the evidence for {} partly relies on the watermark's periodic pattern, which \
+                     can be forged{advice}",
+                    recipient(view)
                 ));
             }
         }
         if file.is_none() {
             details.push(self.caveat(response));
         }
-        Entry { headline, details, is_other_image: false }
-    }
-
-    /// Returns an entry with the recipients, and below them the date and the record of each copy.
-    fn names(&self) -> Entry {
-        let is_chain = self.copies.windows(2).all(|pair| pair[0].is_parent_of(pair[1]));
-        let names = || self.copies.iter().map(|view| recipient(view));
-        let headline = match self.copies[..] {
-            [only] => return Entry { details: vec![origin(only)], ..Entry::new(subject(only)) },
-            _ if is_chain => format!("the copy made for {}", names().join(", marked again for ")),
-            _ => format!("the image combines several copies, for {}", names().join(", ")),
-        };
-        Entry {
-            details: self.copies.iter().map(|view| self.describe(view)).collect(),
-            ..Entry::new(headline)
-        }
+        Entry { details, ..Entry::new(self.headline.clone().unwrap_or_default()) }
     }
 
     /// Returns true if `score` belongs to one of these copies.
@@ -339,6 +326,7 @@ pub fn odds(chance: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::trace::MatchKind;
     use stegcluster_fixtures::records::child_record;
     use stegcluster_types::ForgeryCheck;
 
@@ -357,31 +345,27 @@ mod tests {
         lines
     }
 
-    /// Returns those lines without their dates, and with the smallest odds shortened to `tiny`.
+    /// Returns those lines without their dates.
     fn text(response: &TraceResponse) -> String {
         let text = findings_in(response, false).join("\n");
-        text.replace(" on 1970-01-01 UTC", "")
-            .replace("on 1970-01-01 UTC ", "")
-            .replace(&odds(0.0), "tiny")
+        text.replace(" on 1970-01-01 UTC", "").replace("on 1970-01-01 UTC ", "")
     }
 
     #[test]
     fn chain_is_one_line_in_order() {
         let anna = copy("anna", "a");
         let bob = child_record("bob", "bob", &anna);
-        let chain = "the copy made for anna, marked again for bob
+        let chain = "has the watermark of the copy made for anna, marked again for bob
 the copy made for anna (record anna)
 the copy for anna, marked again for bob (record bob)
-image: anna.jpg
-";
-        assert_eq!(
-            text(&naming(&[&[&anna, &bob]])),
-            format!("{chain}chance of a coincidence: tiny")
-        );
+image: anna.jpg";
+        assert_eq!(text(&naming(&[&[&anna, &bob]])), chain);
         let mut exact = naming(&[&[&anna], &[&bob]]);
         (exact.matched, exact.sha256) = (MatchKind::Exact, bob.stego_sha256);
-        let expected =
-            format!("{chain}this exact file is the copy for bob\nchance of a coincidence: tiny");
+        let (_, details) = chain.split_once('\n').unwrap();
+        let expected = format!(
+            "the copy made for bob, unchanged, marked again from the copy made for anna\n{details}"
+        );
         assert_eq!(text(&exact), expected);
         exact.records.remove(0);
         assert_eq!(text(&exact), "the copy made for bob, unchanged\n(record bob)\nimage: bob.jpg");
@@ -393,20 +377,19 @@ image: anna.jpg
         let mut response = naming(&[&[&anna, &bob], &[&carl]]);
         response.images[1].view.scale = 0.5;
         response.images[1].scores[0].chance_if_forged = Some(1e-4);
-        let expected = "shows 2 marked images, for anna, bob, carl
+        let expected =
+            "shows 2 marked images, with the watermarks of the copies made for anna, bob, carl
 add the originals to find more
-the image combines several copies, for anna, bob
+has the watermarks of the copies made for anna and bob, mixed in one image
   the copy made for anna (record anna)
   the copy made for bob (record bob)
   image: anna.jpg
-  chance of a coincidence: tiny
-the copy made for carl
+has the watermark of the copy made for carl
   (record carl)
   image: carl.jpg
   scaled to 50 %
-  chance of a coincidence: tiny
   the evidence for carl partly relies on the watermark's periodic pattern, which can be forged; \
-the chance that one such forgery succeeds is less than 1 in 10,000; add the original for stronger evidence";
+add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
 
@@ -417,10 +400,9 @@ the chance that one such forgery succeeds is less than 1 in 10,000; add the orig
         let second = child_record("carl", "carl", &bob).parents()[0];
         carl.mark.as_mut().unwrap().parents.push(second);
         let text = text(&naming(&[&[&anna], &[&bob], &[&carl]]));
-        assert!(
-            text.starts_with("the image combines several copies, for anna, bob, carl\n"),
-            "{text}"
-        );
+        let headline = "has the watermark of the copy made for carl, marked again from the copies \
+                        made for anna and bob\n";
+        assert!(text.starts_with(headline), "{text}");
         assert!(text.contains("for anna and bob, marked again for carl (record carl)"), "{text}");
     }
 
@@ -517,9 +499,13 @@ the chance that one such forgery succeeds is less than 1 in 10,000; add the orig
     fn each_name_says_what_it_proves() {
         let mut response = naming(&[&[&copy("anna", "a")]]);
         for (detection, check, limit) in [
-            (DetectionMode::Blind, ForgeryCheck::NotChecked, "or even a small version of it"),
-            (DetectionMode::Informed, ForgeryCheck::Thumbnail, "or even a small version of it"),
-            (DetectionMode::Informed, ForgeryCheck::LargerPost, "or a large version of it"),
+            (DetectionMode::Blind, ForgeryCheck::NotChecked, "or from even a small version of it"),
+            (
+                DetectionMode::Informed,
+                ForgeryCheck::Thumbnail,
+                "or from even a small version of it",
+            ),
+            (DetectionMode::Informed, ForgeryCheck::LargerPost, "or from a large version of it"),
         ] {
             response.images[0].detection = detection;
             response.images[0].forgery_check = Some(check);

@@ -294,11 +294,7 @@ fn commands_use_pipes_and_spare_the_terminal() {
     }
     let office = Office::new();
     office.expect("echo anna | $S mark kit/a.png --for-file - --out - > copy", 0, "strong");
-    office.expect(
-        "$S trace --report - - < copy > page; cat page",
-        0,
-        "<h1>Made from the copy for anna",
-    );
+    office.expect("$S trace --report - - < copy > page; cat page", 0, "<h1>The copy made for anna");
     office.expect(
         "export TMPDIR=/nowhere; $S backup create --out - > backup; $S backup restore - < backup",
         0,
@@ -339,7 +335,35 @@ fn node_reads_lists_and_writes_reports() {
     let page = client.form("/api/report", &[], &[("file", &copy), ("original", default_cover())]);
     let page = String::from_utf8(page.unwrap().body).unwrap();
     assert!(
-        page.contains("<h1>Made from the copy for anna")
+        page.contains("<h1>Has the watermark of the copy made for anna")
             && page.contains("The original of image 1")
     );
+}
+
+#[test]
+fn files_with_names_are_private_and_a_report_has_only_the_named_recipient() {
+    let office = Office::new();
+    let script = format!(
+        "umask 022; printf 'Ida\\nWhistler\\n' > list; {MARK}
+         (cat new/out/Ida/a.png; echo) > leak.png; $S trace leak.png --report r.html
+         $S backup create --out b.jsonl; stat -c %a new/out/manifest.csv r.html b.jsonl"
+    );
+    let text = office.expect(&script, 0, "600\n600\n600\n");
+    assert!(text.contains("leak.png: has the watermark of the copy made for Ida\n"), "{text}");
+    assert!(!text.contains("1 in 1"), "{text}");
+    let report = office.expect("cat r.html", 0, "less than 1 in 1,000,000,000");
+    assert!(!report.contains("Whistler"));
+}
+
+#[test]
+fn killed_backup_leaves_no_draft() {
+    if !stegcluster_fixtures::has_tools(&["prlimit"]) {
+        return;
+    }
+    let office = Office::new();
+    office.expect(&format!("echo Annabelle > list; {MARK}; mkdir backups"), 0, "");
+    // The kernel kills the command when it has written a part of the backup.
+    let backup = "! prlimit --fsize=200 --core=0 $S backup create --out backups/b.jsonl >/dev/null";
+    office.expect(backup, 0, "");
+    assert_eq!(office.expect("ls -A backups", 0, ""), "");
 }

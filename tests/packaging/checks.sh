@@ -98,5 +98,5 @@ trace_copy() {
   # One more byte changes the digest, so only the watermark can name the recipient.
   { cat "$1/photo.$1.webp"; echo; } >"$1/leak.webp"
   verdict=$(stegcluster trace "$1/leak.webp" "${@:2}") || fail "trace failed for $1: $verdict"
-  grep "the copy made for $1\$" <<<"$verdict" && grep 'chance of a coincidence' <<<"$verdict" || fail "trace did not name $1: $verdict"
+  grep "has the watermark of the copy made for $1\$" <<<"$verdict" || fail "trace did not name $1: $verdict"
 }

@@ -21,6 +21,7 @@ impl TraceResponse {
             self.add_lead(lead, &mut findings);
         }
         for finding in &mut findings {
+            finding.headline = self.headline(finding);
             if self.needs_original(finding, has_originals) {
                 finding.remedy = Some(Remedy::AddOriginal);
             }

@@ -2,6 +2,7 @@
 //! Begin with [`TraceResponse`].
 
 mod findings;
+mod headline;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, ForgeryCheck, Remedy, Warning};
@@ -121,6 +122,9 @@ pub struct Finding {
     pub images: Vec<usize>,
     /// What is not proved about this image, as indexes into `leads`.
     pub leads: Vec<usize>,
+    /// Whose watermark the file has, for a person to read. Absent if nobody is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
     /// Present if another trace could say more.
     #[serde(
         default,
@@ -230,7 +234,8 @@ pub struct TracedImage {
     /// nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
-    /// The limit of what the names prove, for a person to read. Absent if nobody is named.
+    /// Which versions of the named copies could be the source of the watermark, for a person to
+    /// read. Absent if nobody is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proves: Option<String>,
     /// The best scores, best first.
@@ -245,14 +250,18 @@ impl TracedImage {
     }
 }
 
-/// Returns what the names in `images` do not prove. The weakest evidence counts.
+/// Says which versions of a named copy could be the source of its watermark in `images`. The
+/// weakest evidence counts.
 pub fn caveat(images: &[&TracedImage]) -> String {
     let version = match images.iter().filter_map(|image| image.forgery_check).min() {
-        Some(ForgeryCheck::LargerPost) => "a large version",
-        Some(ForgeryCheck::Thumbnail | ForgeryCheck::NotChecked) | None => "even a small version",
+        Some(ForgeryCheck::LargerPost) => "a large version of it (over 400 pixels, or a crop)",
+        Some(ForgeryCheck::Thumbnail | ForgeryCheck::NotChecked) | None => {
+            "even a small version of it (such as a thumbnail)"
+        }
     };
     format!(
-        "this does not prove who leaked it: anybody with the copy, or {version} of it, could have made this image"
+        "this does not prove who leaked it: the watermark could come from the copy itself, or from \
+         {version}"
     )
 }
 

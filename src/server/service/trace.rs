@@ -14,7 +14,7 @@ use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
-use stegcluster_report::{Report, summary};
+use stegcluster_report::Report;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
@@ -123,7 +123,7 @@ impl Service {
                     .map(|it| (it.marked_as, &**it.upload.file.bytes()))
                     .collect(),
                 response: &response,
-                summary: &summary(&response, has_originals),
+                has_originals,
                 is_stale: consistency == Consistency::Stale,
                 time_ms: clock::unix_ms(),
             };
@@ -543,7 +543,7 @@ fn unproved(
 ) -> Option<(LeadKind, String)> {
     match copy.outcome {
         Outcome::Unconfirmed if is_another_named && copy.fingerprint < NOISE_SCORE_MAX => {
-            let message = "the image was made from another copy, the one whose recipient is \
+            let message = "the image has the watermark of another copy, whose recipient is \
                 named. It also has one part of a second copy's watermark: its periodic pattern, \
                 which can be forged, without its fingerprint. That is no evidence against the \
                 second copy's recipient";

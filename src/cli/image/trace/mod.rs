@@ -83,9 +83,9 @@ pub struct TraceArgs {
     recursive: bool,
     /// Write the evidence for one image as a self-contained web page
     ///
-    /// The page shows the image, the scores with the recipients' names, and the records. With
-    /// --original, it also contains a small version of the original, which has no watermark. An
-    /// original that `trace` has found by itself is never put into the page.
+    /// The page shows the image, the scores and the records, and with --original a thumbnail of
+    /// the original. You can hand it to the accused: it has only the recipients that the trace
+    /// names.
     #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
     /// Overwrite an existing report
@@ -175,7 +175,8 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         }
         let traced = source.trace(&file, &client.session(), consistency)?;
         let response = &traced.public_response();
-        let summary = summary(response, named.is_some() || !traced.used.is_empty());
+        let has_originals = named.is_some() || !traced.used.is_empty();
+        let summary = summary(response, has_originals);
         messages.print(if args.json {
             json(path, &traced)?
         } else {
@@ -195,7 +196,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
                 file: &file,
                 originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
                 response,
-                summary: &summary,
+                has_originals,
                 is_stale: args.stale,
                 time_ms: clock::unix_ms(),
             };

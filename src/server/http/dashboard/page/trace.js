@@ -9,7 +9,7 @@ import { traceRequest, traceWithOriginals } from "./originals.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./streams.js";
-import { list, number, plural, sentence } from "./format.js";
+import { list, plural, sentence } from "./format.js";
 
 /**
  * A screenshot can show more than the marked image. At most this much is drawn on each side of
@@ -18,7 +18,7 @@ import { list, number, plural, sentence } from "./format.js";
 const MARGIN_MAX = 0.25;
 /** The table lists this many of the best scores, and every named copy. */
 const SCORES_SHOWN = 5;
-/** Smaller probabilities are shown as this one. */
+/** A name with a higher chance of a forged pattern gets a warning. */
 const CHANCE_MIN = 1e-9;
 /**
  * A lower similarity gets a warning, as on the command line. This is the lowest value that is
@@ -77,7 +77,7 @@ const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id ===
  */
 function findings(response) {
   const resolve = (finding, field) => finding[field].map((index) => response[field][index]);
-  return response.findings.map((finding) => ({ records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
+  return response.findings.map((finding) => ({ headline: finding.headline, records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
 }
 
 /**
@@ -92,7 +92,7 @@ function overview(all, { ledger_empty }) {
   const traced = all.filter((finding) => namesIn(finding).length).length;
   if (!traced) return { heading: "Nobody is named", explanation: "" };
   const others = all.length > traced ? `, ${plural(all.length - traced, "other finding")}` : "";
-  return { heading: `${plural(traced, "image")} traced${others}`, explanation: "A name proves where an image comes from, not who leaked it." };
+  return { heading: `${plural(traced, "image")} traced${others}`, explanation: "A name says whose watermark an image has, not who leaked it." };
 }
 
 function result(response, notes) {
@@ -118,7 +118,7 @@ function result(response, notes) {
 function card(finding, response) {
   const { images, records, leads } = finding;
   const isProved = records.length > 0;
-  const head = h("div", {}, h("h3", {}, titleOf(finding)), h("h4", { class: `verdict ${isProved ? "good" : "warn"}` }, ...verdictOn(finding)));
+  const head = h("div", {}, h("h3", {}, titleOf(finding)), h("h4", { class: `verdict ${isProved ? "good" : "warn"}` }, verdictOn(finding)));
   return h(
     "article",
     { class: isProved ? "traced proved" : "traced" },
@@ -140,32 +140,23 @@ function titleOf({ images, records, leads }) {
   return kind === "forgery" || kind === "unconfirmed" ? `A watermark of ${title}` : title;
 }
 
-/** Returns the content of a finding's heading. */
+/** Returns a finding's heading. */
 function verdictOn(finding) {
-  const { images, records, leads } = finding;
-  const names = namesIn(finding);
-  if (names.length) return [names.length > 1 ? "This comes from the copies for " : "This is the copy for ", h("strong", {}, list(names))];
-  if (records.length) return ["Created by this cluster, without a recipient"];
+  const { headline, images, records, leads } = finding;
+  if (headline) return headline[0].toUpperCase() + headline.slice(1);
+  if (records.length) return "Created by this cluster, without a recipient";
   const kind = Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
-  if (kind) return [LEAD_VERDICTS[kind]];
-  return [images.length ? "This is one of your images, but no recipient’s watermark could be read" : "Only similar to a known image"];
+  if (kind) return LEAD_VERDICTS[kind];
+  return images.length ? "This is one of your images, but no recipient’s watermark could be read" : "Only similar to a known image";
 }
 
-/**
- * Returns what a reader must know before acting on the names: their records, the odds, and the
- * limits.
- */
+/** Returns what a reader must know before acting on the names: their records, and the limits. */
 function evidence({ images, records }, response) {
   const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
-  const scores = images.flatMap((image) => image.scores).filter((score) => score.named);
-  const chances = scores.map((score) => score.chance ?? response.chance).filter((chance) => chance !== undefined);
   const isUnchecked = !isExact && records.some(({ mark }) => mark) && !images.some((image) => image.detection === "informed");
   return [
     isUnchecked ? note("warn", BLIND_CAVEAT) : null,
-    facts([
-      ["Chance of a coincidence", chances.length ? odds(Math.max(...chances)) : null],
-      ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],
-    ]),
+    facts([["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null]]),
     h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
     ...(isExact ? [] : [...new Set(images.flatMap((image) => image.proves ?? []))].map((text) => h("p", { class: "proves" }, sentence(text)))),
     ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
@@ -179,12 +170,12 @@ function limits({ scores, detection, similarity }) {
   // The periodic pattern can be forged, so say what a name is worth without it.
   const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
   const advice = isBlind ? " Add the original for stronger evidence." : "";
-  const texts = weak.map((score) => `The evidence for ${nameOf(score)} partly relies on the watermark’s periodic pattern, the part that can be forged. This is no sign of a forgery, but the name is less certain: the chance that one such forgery succeeds is ${odds(score.chance_if_forged)}.${advice}`);
+  const texts = weak.map((score) => `The evidence for ${nameOf(score)} partly relies on the watermark’s periodic pattern, the part that can be forged. This is no sign of a forgery, but the name is less certain.${advice}`);
   for (const score of scores.filter((score) => score.marked_share !== undefined)) {
     texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}.`);
   }
   if (similarity < SIMILARITY_WARNED) {
-    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "Only the matching part is known to come from the recipient’s copy.";
+    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The recipient is named only for the part that matches.";
     texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);
   } else if (isBlind && shown.sent.length) {
     texts.push("It was not compared with its original, which was not among those given.");
@@ -269,11 +260,6 @@ function changes({ part, scale, degrees, mirrored, aspect }) {
     rotated > 0 && `rotated by ${rotated}° ${degrees < 0 ? "to the left" : "to the right"}`,
   ];
   return edits.filter(Boolean).join(", ") || "neither cropped, scaled nor rotated";
-}
-
-function odds(chance) {
-  const digits = Math.floor(-Math.log10(Math.max(chance, CHANCE_MIN)) + 1e-6);
-  return `less than 1 in ${number(10 ** digits)}`;
 }
 
 /** Draws the traced image at its position in the watermarked copy. */

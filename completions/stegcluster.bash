@@ -339,7 +339,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__embed)
-            opts="-o -f -p -h --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --metadata --json --help"
+            opts="-o -f -p -h --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --no-passphrase --metadata --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

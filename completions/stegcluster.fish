@@ -71,7 +71,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l unanno
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by the command that deletes this node\'s data directory when it ends'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a ledger, unless this node has one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Let anyone who reaches the client port read records, mark and trace. By default, only clients on the node\'s own machine may do that'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Let anyone who reaches the client port read records, mark and trace. By default, that needs the node\'s token, which works only on the node\'s own machine'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Allow the node to start with less protection than it had last time'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
@@ -161,8 +161,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l rate -d 'Run an open loop at this total number of requests per second' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l duration -d 'Duration of the run, such as 30s or 5m' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l mode -d 'Request type: embed, extract, roundtrip (embed, then extract) or commit (only store a record, without an image)' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Cover image, in which the test file is hidden. Every member receives it [default: the node\'s default cover]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'File to embed. Every member receives it [default: random bytes]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Cover image, in which the test file is hidden. [default: the node\'s default cover]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'File to embed [default: random bytes]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret-bytes -d 'Size of each random secret' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: chosen by the node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the test passphrase in this file, or `-` for standard input' -r -F
@@ -193,16 +193,17 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Hidden bits per sample (one colour value of a pixel), 1 to 4. More bits hold more, but are easier to detect. Only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file is the passphrase, even if it has several lines. A newline at the end of a text is ignored' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: none, unless the cover and the result are both JPEGs. Then it is all, or no-location with --robust]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: none, no-location or all [default: none]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Hide up to 4 KiB so that it survives being sent as a photo in a messenger'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal, even if standard input is redirected'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l no-passphrase -d 'Do not encrypt the secret. Anybody who has the image can then extract it, or replace it'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file is the passphrase, even if it has several lines. A newline at the end of a text is ignored' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal, even if standard input is redirected'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l out -d 'The file to write; `-` is standard output' -r -F

@@ -227,17 +227,19 @@ def encode_form(fields):
 def post_form(node, route, fields, accept="*/*", headers=None):
     """Sends `fields` to /api/v1/ROUTE; see `encode_form`. Returns the status and the body."""
     content_type, body = encode_form(fields)
-    headers = {"Content-Type": content_type, "Accept": accept, **(headers or {})}
+    headers = {"Content-Type": content_type, "Accept": accept, **node.admin_headers(), **(headers or {})}
     return fetch(f"{node.url}/api/v1/{route}", body, headers, timeout=300)
 
 
 def fill(node, records, clients=64):
     """Commits real records; `bench` deletes its own. Returns records per second."""
 
+    headers = node.admin_headers()
+
     def write(client):
         connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=60)
         for _ in range(client, records, clients):
-            connection.request("POST", "/api/commit")
+            connection.request("POST", "/api/commit", headers=headers)
             response = connection.getresponse()
             text = response.read()
             if response.status != 200:

@@ -18,7 +18,6 @@ VOLUME /data
 EXPOSE 8081 5001
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", "healthcheck", "--solo"]
 ENTRYPOINT ["/stegcluster"]
-# Through a published port, even the host looks like a stranger. So the node is open, and the address in
-# `-p 127.0.0.1:8081:8081` decides who reaches it.
+# `docker exec CONTAINER /stegcluster status` prints the link to the dashboard, with the node's token.
 # --init begins a ledger if the volume has none.
-CMD ["serve", "--init", "--listen", "0.0.0.0:8081", "--open", "--data-dir", "/data/node"]
+CMD ["serve", "--init", "--listen", "0.0.0.0:8081", "--data-dir", "/data/node"]

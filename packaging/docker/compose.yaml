@@ -1,5 +1,7 @@
 # Runs three nodes on one machine: docker compose -f packaging/docker/compose.yaml up
-# http://127.0.0.1:8081/ is the dashboard of n1; n2 and n3 use ports 8082 and 8083. To kill a node:
+# This prints the link to the dashboard of n1, with its token; n2 and n3 use ports 8082 and 8083:
+# docker compose -f packaging/docker/compose.yaml exec n1 /stegcluster status
+# To kill a node:
 # docker compose -f packaging/docker/compose.yaml kill n1
 # Version 1 of Compose rejects the next line. Delete it, and pass `--project-name stegcluster`.
 name: stegcluster
@@ -22,8 +24,6 @@ x-node: &node
     start_period: 30s
   environment: &environment
     STEGCLUSTER_PEERS: n1=n1:8081,n2=n2:8082,n3=n3:8083
-    # Through a published port, even the host looks like a stranger. Only the host reaches these ports.
-    STEGCLUSTER_OPEN: "true"
 
 services:
   n1:

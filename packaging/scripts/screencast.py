@@ -86,6 +86,11 @@ class Node:
         command = [self.binary, *args, "--servers", self.address]
         return subprocess.run(command, cwd=self.directory, check=check, capture_output=True, text=True)
 
+    def link(self):
+        """Returns the link to the dashboard, with the node's token. A single node opens at Mark."""
+        (token,) = self.directory.rglob("admin.token")
+        return f"http://{self.address}/#token={token.read_text().strip()}"
+
     def make_leak(self):
         """Marks copies for press and legal, and makes leak.jpg from the first."""
         self.run("mark", "photo.jpg", "--for", "press", "--for", "legal")
@@ -182,7 +187,7 @@ def overview(binary):
 
 
 def mark(binary):
-    with running_node(binary) as node, open_page(f"http://{node.address}/#/mark", 1280, 860) as page:
+    with running_node(binary) as node, open_page(node.link(), 1280, 860) as page:
         page.set_input_files("#mark-image input", node.directory / "photo.jpg")
         page.fill("#mark-names", "press\nlegal")
         page.click("#mark-form button[type=submit]")
@@ -191,7 +196,8 @@ def mark(binary):
 
 
 def trace(binary):
-    with running_node(binary) as node, open_page(f"http://{node.address}/#/trace", 1280, 860) as page:
+    with running_node(binary) as node, open_page(node.link(), 1280, 860) as page:
+        page.click('nav a[href="#/trace"]')
         node.make_leak()
         page.set_input_files("#trace-image input", node.directory / "leak.jpg")
         page.wait_for_selector(".traced")

@@ -185,6 +185,10 @@ pub enum Step {
     RecoverAnywhere,
     /// Replace the ledger of this single node by a backup.
     RestoreBackup(NodeRef),
+    /// Run a command as somebody to whom the node gives its token. Completes "run the command".
+    ActAsAdmin,
+    /// Get the link to the dashboard, with the node's token.
+    ShowLink,
 }
 
 impl Step {
@@ -208,6 +212,21 @@ impl Step {
             (Self::Restart(_), Terminal) => "stop the node, and start it again".to_owned(),
             (Self::Restart(node), Systemd) => format!("run {}", node.systemctl("restart")),
             (Self::Restart(_), Container) => "restart its container".to_owned(),
+
+            (Self::ActAsAdmin, Terminal) => {
+                "as the user who started the node, or as root".to_owned()
+            }
+            (Self::ActAsAdmin, Systemd) => {
+                "as a member of the group `stegcluster`, or with sudo".to_owned()
+            }
+            (Self::ActAsAdmin, Container) => "in the node's container".to_owned(),
+            (Self::ShowLink, Terminal | Systemd) => format!(
+                "run `stegcluster status` in a terminal on the node's machine, {}",
+                Self::ActAsAdmin.describe(runner)
+            ),
+            (Self::ShowLink, Container) => {
+                "run `docker exec CONTAINER /stegcluster status`".to_owned()
+            }
 
             (Self::Begin, _) => begin(runner),
             (Self::AskServe, Terminal) => {

@@ -97,6 +97,9 @@ pub struct ClusterStatus {
     pub temporary: bool,
     /// The authentication that this node requires.
     pub access: AuthMode,
+    /// True if this node runs with `--open`, so that anybody may read records, mark and trace.
+    #[serde(default)]
+    pub open: bool,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
     /// The names that may join after `members add` or `members invite`, and are not members. Absent
@@ -145,8 +148,8 @@ pub enum LinkFailure {
 }
 
 /// The authentication that a node requires.
-/// - `open`: No token, except for admin requests. Unless the node runs with `--open`, only clients
-///   on its own machine get records and watermarks.
+/// - `open`: The node's own token for admin requests. Records, `mark` and `trace` need it too,
+///   unless the node runs with `--open`. Other requests need no token.
 /// - `tokens`: A bearer token with each request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]

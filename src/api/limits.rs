@@ -159,6 +159,17 @@ pub const LOG_WRITER_QUEUE_MAX: usize = 4096;
 /// The leader deletes a test run after this long without a new record. Only time with a quorum
 /// counts.
 pub const TEST_RUN_IDLE_MAX: Duration = Duration::from_secs(40);
+/// Maximum number of permanent records that a node makes for clients without a token, in one
+/// [`VISITOR_PERIOD`] (HTTP 429). The guide's load test makes 4,000.
+pub const VISITOR_RECORDS_MAX: u32 = 30_000;
+/// The part of [`VISITOR_RECORDS_MAX`] that one IP address may use.
+pub const VISITOR_RECORDS_PER_ADDRESS_MAX: u32 = VISITOR_RECORDS_MAX / 2;
+/// A period begins with its first record.
+pub const VISITOR_PERIOD: Duration = Duration::from_hours(24);
+/// While the ledger has this many test records, a client without a token adds none (HTTP 429).
+pub const TEST_RECORDS_MAX: u64 = 500_000;
+/// While the ledger has this many test runs, a client without a token begins none (HTTP 429).
+pub const TEST_RUNS_MAX: usize = 1000;
 /// Recent log entries kept in memory for replication. Older ones are read from disk.
 pub const LOG_CACHE_ENTRIES_MAX: usize = 8192;
 /// Number of events buffered for a slow subscriber. Older events are dropped and reported as

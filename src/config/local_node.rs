@@ -2,7 +2,7 @@
 //! [`running`] and [`last_saved`].
 //!
 //! Each node listens on a Unix socket; `SocketNamespace` says where. It sends its admin token only
-//! to root and to its own user.
+//! to root and to its own user. The package's node also writes the token to a file for its group.
 //!
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
@@ -18,10 +18,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use rustix::process::{Pid, geteuid, getpid, test_kill_process};
+use rustix::process::{Pid, getegid, geteuid, getpid, test_kill_process};
 use stegcluster_api::advice::PACKAGE_HOME;
 use stegcluster_api::ident::ClusterUuid;
-use stegcluster_platform::auth::access::local_token;
+use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
 use stegcluster_platform::clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -37,6 +37,7 @@ use crate::user_dirs::{RememberedMembership, UserDirs};
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
 const PRIVATE_DIR_MODE: u32 = 0o700;
+const GROUP_READABLE_MODE: u32 = 0o640;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -181,7 +182,7 @@ fn describe(config: &ServeConfig) -> LocalNode {
 /// Makes the node discoverable by local commands until the process exits. Errors are only logged,
 /// because commands can still use `--servers`.
 pub fn announce(config: &ServeConfig) {
-    *ANNOUNCED.lock() = describe(config);
+    *ANNOUNCED.lock() = LocalNode { token_file: group_token_file(config), ..describe(config) };
     let token = config.settings.tokens.is_none().then(local_token);
     let listening = SocketNamespace::of_this_system()
         .and_then(|namespace| listen(namespace, local_address(config), token));
@@ -190,6 +191,26 @@ pub fn announce(config: &ServeConfig) {
             machine_lacks = "Unix sockets", %cause,
             "commands cannot discover this node; use --servers"
         );
+    }
+}
+
+/// Returns the file from which the package's group reads the token, if this is the package's node.
+/// Only the node's user can enter the data directory.
+fn group_token_file(config: &ServeConfig) -> Option<PathBuf> {
+    let home = fs::metadata(PACKAGE_HOME).ok()?;
+    let is_service = home.uid() == geteuid().as_raw() && home.gid() == getegid().as_raw();
+    if !is_service || geteuid().is_root() || config.settings.tokens.is_some() {
+        return None;
+    }
+    Some(Path::new(PACKAGE_HOME).join(format!("{}.token", config.id)))
+}
+
+/// Writes the token of the package's node to the file that its group can read. Call this with the
+/// data directory locked, so that a node that fails to start replaces no token. Blocks on the disk.
+pub fn share_token_with_group(config: &ServeConfig) {
+    let Some(file) = group_token_file(config) else { return };
+    if let Err(cause) = store_local_token(&file, GROUP_READABLE_MODE) {
+        tracing::warn!(%cause, "cannot write {}, so commands need sudo", file.display());
     }
 }
 
@@ -348,11 +369,17 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
     let address = name.split_once('/')?.1.to_owned();
     let is_trusted = namespace.is_trusted(&stream);
     let mut message = Vec::new();
-    let node =
+    let mut node: LocalNode =
         match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
             Ok(_) => serde_json::from_slice(&message).ok()?,
             Err(_) => LocalNode { address, ..LocalNode::default() },
         };
+    // Another user's node could name any private file, and would then get its content as a token.
+    if is_trusted && node.admin_token.is_none() {
+        let in_home =
+            node.token_file.as_ref().filter(|it| it.parent() == Some(PACKAGE_HOME.as_ref()));
+        node.admin_token = in_home.and_then(|file| fs::read_to_string(file).ok());
+    }
     Some(LocalNode { is_trusted, ..node })
 }
 

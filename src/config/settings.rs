@@ -119,8 +119,8 @@ pub struct Settings {
     /// Restart the node after a crash
     #[arg(long)]
     pub supervise: bool,
-    /// Let anyone who reaches the client port read records, mark and trace. By default, only
-    /// clients on the node's own machine may do that
+    /// Let anyone who reaches the client port read records, mark and trace. By default, that needs
+    /// the node's token, which works only on the node's own machine
     ///
     /// This flag is for nodes that run without --tokens. With it, admin commands such as `backup
     /// create` also work from any machine. But they still need the token that the node writes to

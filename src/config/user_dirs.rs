@@ -135,9 +135,11 @@ pub struct LocalNode {
     pub certificate: Option<Vec<u8>>,
     /// The file that may have the CA of the members.
     pub ca: Option<PathBuf>,
-    /// The token for admin requests. Sent only to root and the node's user, and only if the node
-    /// runs without `--tokens`.
+    /// The node's token, if it runs without `--tokens`. Only root and the node's user get it, and
+    /// whoever can read `token_file`.
     pub admin_token: Option<String>,
+    /// Where the package's node writes its token for its group.
+    pub token_file: Option<PathBuf>,
     /// True if the node runs as the user of this command, as root or as the package's service user.
     #[serde(skip)]
     pub is_trusted: bool,

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::local_node::{self, LocalNode};
@@ -97,9 +98,10 @@ pub enum DiscoveryError {
     )]
     MembersNeedToken { servers: String },
     #[error(
-        "this command needs an admin token. Run it on the machine or in the container of a running member, as root or \
-         as the node's user. If the nodes run with --tokens, give an admin token with \
-         --token-file, and their addresses with --servers"
+        "this command needs an admin token. Run it on the machine of a running member, {}. If the \
+         nodes run with --tokens, give an admin token with --token-file, and their addresses with \
+         --servers",
+        Step::ActAsAdmin
     )]
     NoAdminToken,
     /// This host cannot reach a voter that the cluster considers healthy.
@@ -563,27 +565,87 @@ impl Cluster {
         trusted.ok_or_else(|| DiscoveryError::NotOwnNode { server: members.nth(0).to_string() })
     }
 
-    /// Drops those `servers` that keep their records from this host, unless all do. Without tokens,
-    /// those on other machines do.
-    fn readable(&self, servers: &Servers) -> Servers {
-        if servers.len() == 1 || self.has_tokens() {
-            return servers.clone();
-        }
-        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-        servers.filter_or_all(|server| !client.is_denied_records(server, STATUS_TIMEOUT))
+    /// Returns the status that `server` has sent.
+    fn status_from(&self, server: &Server) -> Option<&ClusterStatus> {
+        self.nodes.iter().find(|(it, _)| it == server).map(|(_, status)| status)
     }
 
-    /// Returns the trusted servers for records, `mark` and `trace`.
+    /// Returns the relay of the node that has responded at `server`, under whatever address.
+    fn relay_at<'a>(&self, server: &Server, relays: &'a [AdminRelay]) -> Option<&'a AdminRelay> {
+        let node = self.status_from(server).and_then(|status| status.node.as_ref());
+        relays.iter().find(|relay| relay.server == *server || Some(&relay.node) == node)
+    }
+
+    /// Drops those `servers` that keep their records from this user, unless all do.
+    fn readable(&self, servers: &Servers, relays: &[AdminRelay]) -> Servers {
+        let is_readable = |server: &Server| {
+            self.has_tokens()
+                || self.relay_at(server, relays).is_some()
+                || self.status_from(server).is_some_and(|status| status.open)
+        };
+        if servers.iter().any(is_readable) {
+            servers.filter_or_all(is_readable)
+        } else {
+            // The user may have given the token of the node on this machine.
+            servers.filter_or_all(Server::is_on_this_machine)
+        }
+    }
+
+    /// Gives `servers` the tokens of `relays`. Such a token goes only to the address that its node
+    /// has announced, so that address replaces any other one of the node, such as `localhost`.
+    fn with_tokens_of(&self, servers: &Servers, relays: Vec<AdminRelay>) -> Servers {
+        let direct = servers.iter().map(|server| match self.relay_at(server, &relays) {
+            Some(relay) if servers.token_for(server).is_none() => relay.server.clone(),
+            Some(_) | None => server.clone(),
+        });
+        let servers = servers.with_list(direct).unwrap_or_else(|| servers.clone());
+        self.with_own_roots(servers).with_relays(relays)
+    }
+
+    /// Returns the trusted servers for records and keys.
     pub fn ledger_servers(&self) -> Result<Servers, DiscoveryError> {
+        let relays = self.trusted_relays();
+        Ok(self.with_tokens_of(&self.trusted_and_readable(&relays)?, relays))
+    }
+
+    /// Like [`Self::ledger_servers`], for `mark` and `trace`. Prefers nodes with a quorum.
+    pub fn watermark_servers(&self) -> Result<Servers, DiscoveryError> {
+        let relays = self.trusted_relays();
+        let servers = self.prefer_quorum(&self.trusted_and_readable(&relays)?);
+        Ok(self.with_tokens_of(&servers, relays))
+    }
+
+    fn trusted_and_readable(&self, relays: &[AdminRelay]) -> Result<Servers, DiscoveryError> {
         let trusted = self.trusted()?;
         let seeds = trusted.filter_or_all(|server| self.seeds.iter().contains(server));
-        Ok(self.or_named(self.readable(&trusted), seeds))
+        Ok(self.or_named(self.readable(&trusted, relays), seeds))
+    }
+
+    /// Lets those `servers` that are the user's own nodes recognise the user, so that a load on them
+    /// is not limited like a visitor's.
+    pub fn as_own_user(&self, servers: Servers) -> Servers {
+        servers.with_relays(self.trusted_relays())
+    }
+
+    /// Returns the link to the dashboard of the user's own member, with its token. Returns `None`
+    /// if this user has no such token.
+    pub fn dashboard_link(&self) -> Option<String> {
+        let relay = self.trusted_relays().into_iter().next()?;
+        let address = relay.server.address();
+        let mut nodes = self.local_nodes().iter();
+        let node = nodes.find(|node| node.address == address && node.admin_token.is_some())?;
+        // An operator's own certificate may name only the advertised address.
+        let page = match node.certificate {
+            Some(_) => format!("https://{}", node.advertise),
+            None => format!("http://{address}"),
+        };
+        let token = node.admin_token.as_ref()?.trim();
+        Some(format!("{page}/#token={token}"))
     }
 
     /// Drops those `servers` that have no quorum, unless all lack one.
-    pub fn prefer_quorum(&self, servers: &Servers) -> Servers {
-        let has_quorum =
-            |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
+    fn prefer_quorum(&self, servers: &Servers) -> Servers {
+        let has_quorum = |server: &Server| self.status_from(server).is_some_and(|it| it.quorum);
         self.or_named(servers.filter_or_all(has_quorum), servers.clone())
     }
 
@@ -778,13 +840,17 @@ impl Cluster {
         }
         let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
         let servers = self.members().filter_or_all(|it| self.is_source(it) || is_relay(it));
-        Ok(self.with_own_roots(self.readable(&servers)).with_relays(relays))
+        Ok(self.with_tokens_of(&self.readable(&servers, &relays), relays))
     }
 
     /// Like [`Self::admin_servers`], but only the trusted ones.
     pub fn private_admin_servers(&self) -> Result<Servers, DiscoveryError> {
-        let relays = self.relays().into_iter().filter(|it| it.server.is_trusted()).collect();
-        Ok(self.with_own_roots(self.readable(&self.trusted()?)).with_relays(relays))
+        let relays = self.trusted_relays();
+        Ok(self.with_tokens_of(&self.readable(&self.trusted()?, &relays), relays))
+    }
+
+    fn trusted_relays(&self) -> Vec<AdminRelay> {
+        self.relays().into_iter().filter(|relay| relay.server.is_trusted()).collect()
     }
 
     /// Makes HTTPS `servers` accept the certificates of the user's nodes, so that these can be
@@ -817,12 +883,23 @@ impl Cluster {
             if is_here && has_member(self.best()?, node) { Some((listed, token)) } else { None }
         };
         let candidates: Vec<_> = self.local_nodes().iter().filter_map(candidate).collect();
-        let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
+        let mut responses: Vec<(Server, StatusResult)> = Vec::new();
+        let mut unknown = Vec::new();
+        for (server, _) in &candidates {
+            match self.status_from(server) {
+                Some(status) => responses.push((server.clone(), Ok(status.clone()))),
+                None => unknown.push(server.clone()),
+            }
+        }
+        if !responses.is_empty() {
+            // A frozen node must not delay a command that has another one.
+            unknown.retain(|server| !self.contacted().contains(server));
+        }
         // Allow extra time: without a local member to forward it, the admin request is rejected.
-        let mut responses = fetch_statuses(
-            servers.map(|it| self.with_own_roots(it).with_token(None)),
+        responses.extend(fetch_statuses(
+            self.seeds.with_list(unknown).map(|it| self.with_own_roots(it).with_token(None)),
             STATUS_TIMEOUT * 3,
-        );
+        ));
         responses.sort_by_key(|(_, status)| !status.as_ref().is_ok_and(|status| status.quorum));
         let relay = |(server, status): (Server, StatusResult)| {
             let node = status.ok().filter(|status| self.includes(status))?.node?;
@@ -843,7 +920,9 @@ impl Cluster {
     ) -> Result<Self, DiscoveryError> {
         self.require_all_members()?;
         let sources = self.members().filter_or_all(|server| self.is_source(server));
-        quorum::require(&self.readable(&sources), &StopSignal::new(), on_slow_request)?;
+        let relays = self.relays();
+        let sources = self.with_tokens_of(&self.readable(&sources, &relays), relays);
+        quorum::require(&sources, &StopSignal::new(), on_slow_request)?;
         let started = clock::now();
         loop {
             // Refresh, because a node may have failed or restarted since discovery.

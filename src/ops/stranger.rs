@@ -26,6 +26,7 @@ pub(crate) fn without_text(status: ClusterStatus) -> ClusterStatus {
         refused: status.refused,
         temporary: status.temporary,
         access: status.access,
+        open: status.open,
         nodes: status.nodes.into_iter().map(node_without_text).collect(),
         invited: Vec::new(),
         lost_data: Vec::new(),

@@ -1,5 +1,7 @@
 //! Tests how long the token in `admin.token` works, and from where.
 
+use stegcluster_api::codec::Consistency;
+use stegcluster_fixtures::has_terminal;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 
@@ -36,6 +38,8 @@ fn each_serve_makes_a_new_token_and_a_running_command_fetches_it() {
     let servers = seeds.wait_for_cluster().unwrap().admin_servers().unwrap();
     let command = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     command.rotate_key().unwrap();
+    let reader = seeds.wait_for_cluster().unwrap().ledger_servers().unwrap();
+    let reader = Client::new(reader, RetryPolicy::default(), StopSignal::new());
 
     cluster.kill(0);
     cluster.start(0);
@@ -43,6 +47,7 @@ fn each_serve_makes_a_new_token_and_a_running_command_fetches_it() {
     let node = &cluster.nodes[0];
     assert_eq!(backup_status(node, &[("authorization", &old)]), 401);
     command.rotate_key().unwrap();
+    reader.keys(Consistency::Linearizable).unwrap();
 
     let new = ("authorization", &*bearer(node));
     assert_eq!(backup_status(node, &[new, ("x-forwarded-for", "192.0.2.1")]), 403);
@@ -65,6 +70,16 @@ fn token_is_useless_from_another_machine_unless_the_node_is_open() {
         machines.start_node("n1", serve);
         machines.wait("n1", script, 0, &["200 200 200 true"]);
         machines.check("n2", script, 0, &["403 403 403 false"]);
+        // A tunnel or another account on the node's machine has its address, but not its token.
+        let records = "curl -s 127.0.0.1:8081/api/v1/records";
+        machines.check("n1", records, 0, &["unauthorized", "need the node's token"]);
+        machines.check("n1", "stegcluster records list --servers localhost", 0, &[]);
+        assert!(!machines.check("n1", "stegcluster status", 0, &[]).contains("#token="));
+        if has_terminal() {
+            let status = "script -qec 'stegcluster status' /dev/null </dev/null |
+                grep -F \"http://127.0.0.1:8081/#token=$(cat data/admin.token)\"";
+            machines.check("n1", status, 0, &[]);
+        }
         machines.check("n2", invite, 1, &["works only from that machine"]);
 
         assert!(machines.stop_nodes("n1"));

@@ -91,15 +91,15 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             "n1",
             &format!("{AS_OTHER} {transfer} {seeds}"),
             1,
-            &["403", "only from root"],
+            &["403", "as the user who started the node, or as root"],
         );
         let kill = format!("{AS_OTHER} stegcluster kill-leader");
         assert!(!machines.check("n1", &kill, 1, &["needs an admin token"]).contains("SIGKILL"));
-        // The node of the package's service user is everybody's own.
+        // Everybody trusts the node of the package's service user, but needs its token.
         let list = format!("{AS_OTHER} stegcluster records list");
         machines.check("n1", &list, 1, &["belongs to another user"]);
         let install = "mount -t tmpfs none /var/lib && install -d -o 65534 /var/lib/stegcluster";
-        machines.check("n1", &format!("unshare --mount sh -c '{install} && {list}'"), 0, &[]);
+        machines.check("n1", &format!("unshare --mount sh -c '{install} && {list}'"), 1, &["401"]);
         for machine in ["n1", "n2"] {
             let curl = format!("curl -s -d {{}} {}:9100/admin/restore", address(0));
             machines.check(machine, &curl, 0, &["forbidden"]);
@@ -327,5 +327,23 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
         machines.check("n1", "test -f .local/share/stegcluster/node.old-*/identity.json", 0, &[]);
         machines.check_refused("n1", "stegcluster serve", init);
         assert_ne!(ledger_of(machines, init), second);
+    });
+}
+
+#[test]
+fn group_of_the_packages_node_gets_its_token() {
+    on_shared_machines(|machines| {
+        let in_package = |user: &str, groups: &str, command: &str| {
+            format!(
+                "unshare --mount sh -c 'mount --bind lib /var/lib && exec env -u XDG_STATE_HOME \
+                 setpriv --reuid {user} --regid {user} {groups} stegcluster {command}'"
+            )
+        };
+        machines.check("n1", "install -d -m 750 -o 4700 -g 4700 lib/stegcluster", 0, &[]);
+        let serve = "serve --init --data-dir /var/lib/stegcluster/n1";
+        machines.start_node("n1", &in_package("4700", "--clear-groups", serve));
+        machines.wait("n1", &in_package("4711", "--groups 4700", "keys rotate"), 0, &["active"]);
+        let list = in_package("4711", "--clear-groups", "keys list");
+        machines.check("n1", &list, 1, &["need the node's token"]);
     });
 }

@@ -140,7 +140,12 @@ impl DnsLan {
     }
 
     fn can_commit(&self, index: usize) -> bool {
-        let commit = || Client::new("127.0.0.1", 8081).commit(&clock::uuid_v4().to_string());
+        let data = self.dir.path().join(index.to_string());
+        let commit = || {
+            Client::new("127.0.0.1", 8081)
+                .with_data_dir(&data)
+                .commit(&clock::uuid_v4().to_string())
+        };
         in_netns(&self.lan.spokes[index], commit).is_ok_and(|reply| reply.status == 200)
     }
 

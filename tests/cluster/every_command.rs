@@ -200,7 +200,17 @@ fn load_outlasts_the_own_node_and_a_firewall_is_named() {
                      stegcluster mark photo.jpg other.jpg --for Ida --servers 10.0.0.2,10.0.0.1";
         machines.check("n1", batch, 0, &["photo.Ida.jpg", "other.Ida.jpg"]);
 
-        let bench = "echo x > x; exec stegcluster bench --clients 1 --rate 5 --duration 5m --secret x >bench";
+        // The user's files go to no member that the user has not named.
+        let requests = "curl -s localhost:8081/metrics | grep 'requests_total.*embed' || true";
+        for flag in ["--cover photo.jpg", "--secret x", "--passphrase-file x"] {
+            let bench = format!("echo x > x; stegcluster bench --clients 3 --reqs 1 {flag}");
+            machines.check("n1", &bench, 0, &[".2:8081 gets no load", "ok 3,"]);
+        }
+        assert_eq!(["n2", "n3"].map(|machine| machines.check(machine, requests, 0, &[])), ["", ""]);
+        machines.check("n1", requests, 0, &[" 9"]);
+
+        let bench =
+            "exec stegcluster bench --clients 1 --rate 5 --duration 5m --secret-bytes 2 >bench";
         machines.start_background("n1", bench);
         let commit = "curl -s localhost:8081/api/v1/status | jq '[.nodes[].commit] | max'";
         let wait_for_load = |machines: &Machines| {

@@ -55,10 +55,13 @@ const PART: &str = "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n
 
 /// Returns the test cases as (name, request, expected status).
 fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
+    let authorization = format!("authorization: {bearer}\r\n");
     let long = |bytes: usize| "a".repeat(bytes);
     let many = "x-y: z\r\n".repeat(limits::HEADERS_MAX + 1);
-    let chunked = "POST /api/trace HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
-                   transfer-encoding: chunked\r\n";
+    let chunked = format!(
+        "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}connection: close\r\n\
+                   transfer-encoding: chunked\r\n"
+    );
     let parameters = "a=1&".repeat(limits::QUERY_PARAMETERS_MAX + 1);
     let preamble = long(200_000);
     let parts: String = (0..20).map(|_| PART).collect();
@@ -67,7 +70,7 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
         ("a valid request", get("/healthz", ""), 200),
         ("an endless request line", format!("GET /{}", long(1 << 20)), 431),
         ("a long path", get(&format!("/{}", long(5000)), ""), 414),
-        ("a long query", get(&format!("/api/records?after={}", long(5000)), ""), 414),
+        ("a long query", get(&format!("/api/records?after={}", long(5000)), &authorization), 414),
         ("a query of many parameters", get(&format!("/api/records?{parameters}"), ""), 400),
         ("a header of 64 KiB", get("/healthz", &format!("x: {}\r\n", long(65536))), 431),
         ("an endless header", format!("GET / HTTP/1.1\r\nx: {}", long(1 << 20)), 431),
@@ -75,20 +78,25 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
         ("a NUL in a header", get("/healthz", "x: a\0b\r\n"), 400),
         ("no HTTP", "\0\x01\x02 hello\r\n\r\n".into(), 400),
         ("TLS", "\x16\x03\x01\x02\0\x01\0\x01\u{fc}\x03\x03".into(), 400),
-        ("a newline in an id", get("/api/records/a%0Ab", ""), 400),
-        ("a NUL in an id", get("/api/records/a%00b", ""), 400),
-        ("a long id", get(&format!("/api/records/{}", long(129)), ""), 400),
-        ("an overflowing limit", get("/api/records?limit=99999999999999999999", ""), 400),
-        ("a zero limit", get("/api/records?limit=0", ""), 400),
+        ("a newline in an id", get("/api/records/a%0Ab", &authorization), 400),
+        ("a NUL in an id", get("/api/records/a%00b", &authorization), 400),
+        ("a long id", get(&format!("/api/records/{}", long(129)), &authorization), 400),
+        (
+            "an overflowing limit",
+            get("/api/records?limit=99999999999999999999", &authorization),
+            400,
+        ),
+        ("a zero limit", get("/api/records?limit=0", &authorization), 400),
         ("an index out of range", get("/api/dataset/50", ""), 404),
         ("an overflowing index", get("/api/dataset/99999999999999999999", ""), 404),
         ("a negative index", get("/api/dataset/-1", ""), 404),
         ("an oversized length", form_head(1 << 40), 413),
         (
             "an overflowing length",
-            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: \
+            format!(
+                "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}content-length: \
             99999999999999999999\r\n\r\n"
-                .into(),
+            ),
             400,
         ),
         (
@@ -105,9 +113,10 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
         ),
         (
             "an encoding that is not chunked",
-            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n\
+            format!(
+                "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}\
             transfer-encoding: chunked, gzip\r\n\r\n"
-                .into(),
+            ),
             400,
         ),
         ("an invalid chunk size", format!("{chunked}\r\nxyz\r\n"), 400),

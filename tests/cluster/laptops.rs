@@ -218,12 +218,14 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
                    10.0.0.1:8081/api/v1/extract";
     machines.check("n4", extract, 0, &["meet at noon"]);
 
-    // Only the node's own machine learns that a cover was used before, and how a node was started.
-    let embed = "curl -s -H 'Accept: application/json' -F file=x -F cover=@photo.jpg \
+    // Only the node's own user learns that a cover was used before, and how a node was started.
+    let embed = "send -H 'Accept: application/json' -F file=x -F cover=@photo.jpg \
                  -F 'passphrase=five random words are better' 10.0.0.1:8081/api/v1/embed";
     let script = format!(
-        r#"{embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
-           curl -s 10.0.0.1:8081/cluster/node | jq '.start_command | startswith("cd ")'"#
+        r#"token=$(cat ../n1/.local/share/stegcluster/node/admin.token)
+           send() {{ curl -s -H "Authorization: Bearer $token" "$@"; }}
+           {embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
+           send 10.0.0.1:8081/cluster/node | jq '.start_command | startswith("cd ")'"#
     );
     machines.check("n1", &script, 0, &["true true"]);
     machines.check("n2", &script, 0, &["false false"]);
@@ -402,8 +404,11 @@ fn laptops_follow_new_addresses_and_a_guest_inherits_no_rights(
         machines.wait_formed();
     }
 
-    let read =
-        format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
+    let token = "Authorization: Bearer $(cat ../n1/.local/share/stegcluster/node/admin.token)";
+    let read = format!(
+        "curl -so /dev/null -w '%{{http_code}}' -H \"{token}\" {}:8081/api/v1/records",
+        address(22)
+    );
     machines.check("n1", &read, 0, &["200"]);
     machines.check("n3", &read, 0, &["403"]);
 }

@@ -20,6 +20,7 @@ const ASKS_FOR_ORIGINAL: &str = "pass --original";
 
 /// A user with a home directory, who has marked `photo.png` for anna.
 struct Sender {
+    token: Option<String>,
     home: tempfile::TempDir,
 }
 
@@ -29,7 +30,7 @@ impl Sender {
     }
 
     fn with_flag(cluster: &Cluster, flag: &str) -> Self {
-        let sender = Self { home: tempfile::tempdir().unwrap() };
+        let sender = Self { token: None, home: tempfile::tempdir().unwrap() };
         fs::write(sender.path("photo.png"), default_cover()).unwrap();
         sender.run(port_of(cluster), &format!("mark photo.png --for anna {flag}"), 0);
         let copy = fs::read(sender.path("photo.anna.png")).unwrap();
@@ -51,9 +52,16 @@ impl Sender {
 
     /// Runs a command in the home directory, asserts its exit code, and returns its output.
     #[track_caller]
+    fn with_token_of(self, cluster: &Cluster) -> Self {
+        let token = fs::read_to_string(cluster.nodes[0].data_dir.join("admin.token")).ok();
+        Self { token, ..self }
+    }
+
     fn run(&self, port: u16, line: &str, code: i32) -> String {
         let line = format!("{line} --servers=127.0.0.1:{port}");
         let mut command = command(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+        // Without a token, the command would bypass a proxy in front of its own node.
+        command.envs(self.token.iter().map(|token| ("STEGCLUSTER_TOKEN", token)));
         let output = command.env("HOME", self.path("")).current_dir(&self.home).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {text}");
@@ -239,6 +247,7 @@ fn copy_gets_a_new_record_if_a_node_cannot_repeat_the_first() {
             let _ = client.write_all(&[head.as_bytes(), &response].concat());
         }
     });
+    let sender = sender.with_token_of(&cluster);
     sender.run(proxy_port, "mark photo.png --for bob", 0);
     let [first, second] = &keys.lock().unwrap().clone()[..] else { panic!("{keys:?}") };
     let text = sender.run(port, "records list --image photo.bob.png --json", 0);
@@ -274,7 +283,7 @@ fn recording_proxy(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
 #[test]
 fn original_goes_neither_to_a_named_address_nor_to_another_ledger() {
     let cluster = Cluster::formed(1, &[]);
-    let sender = Sender::new(&cluster);
+    let sender = Sender::new(&cluster).with_token_of(&cluster);
     let (proxy_port, requests) = recording_proxy(port_of(&cluster));
     let has_sent = |field| {
         String::from_utf8_lossy(&requests.lock().unwrap()).contains(&format!("name={field:?}"))
@@ -299,7 +308,7 @@ fn original_does_not_go_to_an_https_server_that_has_the_id_of_the_own_cluster() 
     let ca = format!("--ca={}", ca.display());
     cluster.wait("a healthy node", |it| (run(it, &["status", &ca]).0 == Some(0)).then_some(()));
     let (proxy_port, _) = recording_proxy(port_of(&cluster));
-    let sender = Sender::with_flag(&cluster, &ca);
+    let sender = Sender::with_flag(&cluster, &ca).with_token_of(&cluster);
     sender.assert_traced(port_of(&cluster), &format!("leak.png {ca}"), Some("photo.png"));
     sender.assert_traced(proxy_port, &format!("leak.png {ca}"), None);
 }

@@ -116,11 +116,10 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     let mut outputs: Vec<(String, Vec<u8>)> = Vec::new();
     let client = |number: usize| {
         let port = fleet.servers().nth(number).address().rsplit(':').next().unwrap();
-        Client::new("127.0.0.1", port.parse().unwrap())
+        Client::new("127.0.0.1", port.parse().unwrap()).with_data_dir(&fleet.dir().join("n1"))
     };
     let copy = crate::watermarks::mark(&client(0).with_timeout(TIMEOUT * 4), "anna");
-    let key =
-        exercise_watermark_key(&client(0).with_data_dir(&fleet.dir().join("n1")), &mut outputs);
+    let key = exercise_watermark_key(&client(0), &mut outputs);
     for number in 0..fleet.len() {
         outputs.extend(exercise_node(number, &client(number)));
     }

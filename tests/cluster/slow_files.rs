@@ -67,7 +67,9 @@ fn decoder_ends_with_its_client_or_at_its_limit() {
     let length = tiff.len();
     write!(
         socket,
-        "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n"
+        "POST /api/trace HTTP/1.1\r\nhost: localhost\r\nauthorization: {}\r\n\
+         content-length: {length}\r\n\r\n",
+        crate::admin_origin::bearer(node)
     )
     .unwrap();
     socket.write_all(&tiff).unwrap();

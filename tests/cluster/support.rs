@@ -148,7 +148,7 @@ impl Reply {
 
 /// Creates an agent without connection pooling, because a pooled connection goes stale when its
 /// node restarts.
-fn agent(timeout: Duration) -> ureq::Agent {
+pub fn agent(timeout: Duration) -> ureq::Agent {
     let config = ureq::Agent::config_builder()
         .http_status_as_error(false)
         .timeout_global(Some(timeout))
@@ -173,17 +173,24 @@ pub struct Client {
     base: String,
     /// The `Authorization` header of every request.
     authorization: Option<String>,
-    /// Without `authorization`, admin requests get the `admin.token` of this directory.
+    /// Without `authorization`, requests to `/admin` and `/api` get the `admin.token` of this directory.
     data_dir: Option<PathBuf>,
+    last_token: std::sync::Arc<parking_lot::Mutex<Option<String>>>,
 }
 
 impl Client {
     pub fn new(ip: &str, http_port: u16) -> Self {
         let base = format!("http://{ip}:{http_port}");
-        Self { agent: agent(TIMEOUT), base, authorization: None, data_dir: None }
+        Self {
+            agent: agent(TIMEOUT),
+            base,
+            authorization: None,
+            data_dir: None,
+            last_token: Default::default(),
+        }
     }
 
-    /// Returns a client whose admin requests have the token of the node in `data_dir`.
+    /// Returns a client whose requests have the token of the node in `data_dir`.
     pub fn with_data_dir(&self, data_dir: &Path) -> Self {
         Self { data_dir: Some(data_dir.to_owned()), ..self.clone() }
     }
@@ -208,11 +215,16 @@ impl Client {
             headers.iter().map(|&(name, value)| (name, value.to_owned())).collect();
         if let Some(authorization) = &self.authorization {
             all.push(("authorization", authorization.clone()));
-        } else if (path.starts_with("/admin/") || path.starts_with("/api/ledger"))
+        } else if !headers.iter().any(|(name, _)| *name == "authorization")
+            && (path.starts_with("/admin/") || path.starts_with("/api/"))
             && let Some(dir) = &self.data_dir
-            && let Ok(token) = fs::read_to_string(dir.join("admin.token"))
         {
-            all.push(("authorization", format!("Bearer {}", token.trim())));
+            let mut last_token = self.last_token.lock();
+            // A node keeps its token if its directory is deleted.
+            if let Ok(token) = fs::read_to_string(dir.join("admin.token")) {
+                *last_token = Some(format!("Bearer {}", token.trim()));
+            }
+            all.extend(last_token.clone().map(|token| ("authorization", token)));
         }
         all
     }

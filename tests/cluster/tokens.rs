@@ -106,7 +106,12 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     });
     assert!(logged, "the admin request was not logged");
 
+    let events = format!("http://127.0.0.1:{}/cluster/events", cluster.nodes[0].http_port);
+    let agent = crate::support::agent(crate::support::TIMEOUT);
+    let events = agent.get(events).header("authorization", format!("Bearer {READ}")).call();
+    let mut events = events.unwrap().into_body();
     write(&file, &all[1..]);
+    assert!(events.read_to_string().expect("the stream ends").contains("event:status"));
     cluster.wait("the removed token is rejected", |_| {
         (code(&reader, "/api/records", None) == 401).then_some(())
     });

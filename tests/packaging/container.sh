@@ -50,6 +50,10 @@ compose() {
     || fail "docker-compose $*: $(cat compose.log)"
 }
 
+# Prints the token of a container's node, as the manual does.
+token() { podman exec "$1" /stegcluster status | sed -n 's/.*#token=//p'; }
+token_of() { token "$(container "$1")"; }
+
 print_logs() {
   for id in $(podman ps --all --quiet); do podman logs --names --tail 20 "$id"; done
 }
@@ -77,8 +81,10 @@ step "1/7 Build the image, and run it alone"
 await "the image's health check passes" podman healthcheck run steg
 node=$(node_pid steg)
 expect "the node's user" "$(status_field "$node" Uid)" 65532
-mark_copy alone --servers "$(address n1)"
-trace_copy alone --servers "$(address n1)"
+expect "the code of a request without the token" \
+  "$(curl -sS --noproxy '*' "http://$(address n1)/api/v1/records" | jq -r .code)" unauthorized
+STEGCLUSTER_TOKEN=$(token steg) mark_copy alone --servers "$(address n1)"
+STEGCLUSTER_TOKEN=$(token steg) trace_copy alone --servers "$(address n1)"
 podman exec steg /stegcluster backup create --out - >backup.jsonl || fail "backup failed"
 grep -q '"alone"' backup.jsonl || fail "the backup lacks the copy's record"
 podman exec --interactive steg /stegcluster backup restore - <backup.jsonl || fail "restore failed"
@@ -100,16 +106,15 @@ for node in "${nodes[@]}"; do
 done
 await "the cluster is healthy" is_healthy
 inside n1 status
-expect "the warnings, except that each node is open" \
-  "$(inside n1 status --json | jq -c '[.warnings[] | select(contains("--open") | not)]')" '[]'
+expect "the warnings" "$(inside n1 status --json | jq -c .warnings)" '[]'
 
 step "3/7 Decode in the sandbox"
 for node in "${nodes[@]}"; do
   check_start_log "$(podman logs "$(container "$node")" 2>&1)"
   check_sandbox "$(address "$node")" "$(node_pid "$(container "$node")")"
 done
-mark_copy press --servers "$(address n1)"
-trace_copy press --servers "$(address n3)"
+STEGCLUSTER_TOKEN=$(token_of n1) mark_copy press --servers "$(address n1)"
+STEGCLUSTER_TOKEN=$(token_of n3) trace_copy press --servers "$(address n3)"
 
 step "4/7 Kill the leader, which restarts itself; then kill it from outside, which restarts its container"
 await "the cluster is healthy" is_healthy
@@ -135,7 +140,9 @@ expect "containers after down" "$containers" 0
 compose up --detach
 await "the cluster is healthy" is_healthy
 expect "the cluster's id" "$(cluster_status .cluster_uuid)" "$cluster"
-for node in "${nodes[@]}"; do trace_copy press --servers "$(address "$node")"; done
+for node in "${nodes[@]}"; do
+  STEGCLUSTER_TOKEN=$(token_of "$node") trace_copy press --servers "$(address "$node")"
+done
 
 step "7/7 Stop two nodes: the third passes its health check in solo mode"
 compose stop n2 n3
@@ -144,6 +151,7 @@ podman healthcheck run "$(container n1)" || fail "the health check of n1 failed"
 echo 'meet at noon' >solo.txt
 api=http://$(address n1)/api/v1
 expect "the record of an embed" "$(curl -fsS --noproxy '*' -F file=@solo.txt "$api/embed" | jq -c .record)" null
-expect "the code of a mark" "$(curl -sS --noproxy '*' -F "file=@$photo" -F for=solo "$api/mark" | jq -r .code)" no_quorum
+expect "the code of a mark" "$(curl -sS --noproxy '*' -H "Authorization: Bearer $(token_of n1)" \
+  -F "file=@$photo" -F for=solo "$api/mark" | jq -r .code)" no_quorum
 
 step "The container test passed"

@@ -140,7 +140,8 @@ systemctl enable --now "${units[@]}"
 await "the cluster is healthy" is_healthy
 mark_copy legal
 echo 'meet at noon' >plan.txt
-stegcluster embed plan.txt --out stego.png
+echo 'five random words' >key.txt
+stegcluster embed plan.txt --passphrase-file key.txt --out stego.png
 
 step "7/9 Upgrade to version $(dpkg-deb --field new.deb Version)"
 cp /usr/bin/stegcluster old-binary
@@ -154,7 +155,10 @@ for node in "${nodes[@]}"; do
 done
 check_hardening n2
 trace_copy legal
-stegcluster extract stego.png --out extracted.txt
+setpriv --reuid 4711 --regid 4711 --groups "$(stat -c %g /var/lib/stegcluster)" stegcluster records list \
+  | grep legal || fail "a member of the group cannot read the records"
+! setpriv --reuid 4711 --regid 4711 --clear-groups stegcluster records list || fail "any user reads the records"
+stegcluster extract stego.png --passphrase-file key.txt --out extracted.txt
 cmp plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 stegcluster failover-drill --yes --faults crash,term,freeze --iterations 3 || fail "the drill failed"
 

@@ -38,17 +38,17 @@ class Copy:
 class Client:
     """One keep-alive connection. It saves marked copies beside the node's data directory."""
 
-    def __init__(self, port, directory):
-        self.port, self.directory = port, directory
+    def __init__(self, port, directory, authorization):
+        self.port, self.directory, self.authorization = port, directory, authorization
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=300)
 
     @classmethod
     def of(cls, node):
-        return cls(node.http_port, pathlib.Path(node.data_dir).parent)
+        return cls(node.http_port, pathlib.Path(node.data_dir).parent, node.admin_headers())
 
     def __reduce__(self):
         """Gives a worker process its own connection."""
-        return Client, (self.port, self.directory)
+        return Client, (self.port, self.directory, self.authorization)
 
     def post(self, path, fields):
         """Posts a form of (name, bytes or text). Returns the status and the JSON body. Status 0 means no response."""
@@ -59,6 +59,7 @@ class Client:
             parts += [value, b"\r\n"]
         body = b"".join([*parts, b"--", BOUNDARY, b"--\r\n"])
         headers = {"Content-Type": b"multipart/form-data; boundary=" + BOUNDARY, "Accept": "application/json"}
+        headers.update(self.authorization)
         for attempt in range(ATTEMPTS_MAX):
             time.sleep(0.2 * attempt)
             try:

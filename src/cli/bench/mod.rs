@@ -10,7 +10,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal, TestRun};
+use stegcluster_ops::client::{
+    Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun,
+};
+use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::load::meter::LoadStats;
 use stegcluster_ops::load::{
     self, BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, Pacing, Secret,
@@ -53,9 +56,9 @@ const TEST_DATA: &str = "Test data options";
 /// gets more. If a request fails, it is sent to another node with the same request id. Its latency
 /// includes all attempts. Ctrl-C stops the run and prints a partial report.
 ///
-/// Every member receives the files that you give with --cover, --secret and --passphrase-file, so
-/// use nothing private. If the nodes were started with `serve --tokens`, this command needs HTTPS
-/// or --servers.
+/// The load goes to all members. With --cover, --secret or --passphrase-file, it goes only to those
+/// that you trust: your own node, the nodes in --servers, and nodes with HTTPS. If the nodes were
+/// started with `serve --tokens`, this command needs HTTPS or --servers.
 ///
 /// In this test, each embed is done by a node, which also stores a record of it. These test records
 /// stay out of listings and backups, and are deleted afterwards.
@@ -98,11 +101,10 @@ pub struct BenchArgs {
     /// Do not retry; count every rejection or timeout as a failure
     #[arg(long, help_heading = LOAD, hide_short_help = true)]
     no_retry: bool,
-    /// Cover image, in which the test file is hidden. Every member receives it [default: the node's
-    /// default cover]
+    /// Cover image, in which the test file is hidden. [default: the node's default cover]
     #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
     cover: Option<PathBuf>,
-    /// File to embed. Every member receives it [default: random bytes]
+    /// File to embed [default: random bytes]
     #[arg(long, value_name = "FILE", conflicts_with = "secret_bytes")]
     #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     secret: Option<PathBuf>,
@@ -168,7 +170,7 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
                 };
                 output::eprint(&format!("{} {cause}, and gets no load", node.id));
             }
-            Target { servers: cluster.members(), fleet: None }
+            Target { servers: cluster.as_own_user(loaded_members(args, &cluster)?), fleet: None }
         }
     };
     ensure_fd_limit(&plan, target.servers.len())?;
@@ -182,6 +184,23 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     let client =
         load::client(target.servers.clone(), policy, interrupt.forced.clone()).with_test_run(&run);
     in_test_run(&run, &target, || send_load(&client, &plan, interrupt, target.fleet.is_some()))
+}
+
+/// Returns the members that get the load. The user's files go only to the trusted ones.
+fn loaded_members(args: &BenchArgs, cluster: &Cluster) -> anyhow::Result<Servers> {
+    let members = cluster.members();
+    if args.cover.is_none() && args.secret.is_none() && args.passphrase_file.is_none() {
+        return Ok(members);
+    }
+    let trusted = cluster.trusted()?;
+    for server in members.iter().filter(|server| !server.is_trusted()) {
+        output::eprint(&format!(
+            "{} gets no load, because your files go only to trusted nodes; if you trust it, name it \
+             in --servers too",
+            server.address()
+        ));
+    }
+    Ok(trusted)
 }
 
 fn send_load(

@@ -212,11 +212,6 @@ impl ServersArgs {
     }
 }
 
-/// Returns the servers for `mark` and `trace`. It prefers nodes with a quorum.
-pub fn watermark_servers(cluster: &Cluster) -> anyhow::Result<Servers> {
-    Ok(cluster.prefer_quorum(&cluster.ledger_servers()?))
-}
-
 /// Returns a client of `servers` that waits as long as a node works on an image.
 pub fn watermark_client(servers: Servers) -> Client {
     connect(servers, IMAGE_RETRY_TIMEOUT)

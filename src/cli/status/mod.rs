@@ -2,9 +2,11 @@
 
 mod table;
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use serde::Serialize;
+use stegcluster_api::advice::Runner;
 use stegcluster_ops::diagnosis::{Observations, diagnose};
 use stegcluster_ops::discovery::{Cluster, STATUS_DELAY, SeedServers};
 use stegcluster_ops::health::{Health, HealthReport};
@@ -39,6 +41,9 @@ const WIDTH: usize = 80;
 /// If the node on this machine is down, the command tries the addresses of the other members, which
 /// that node has saved. Without HTTPS, it cannot verify that those members are the ones who
 /// respond, and it says so.
+///
+/// On a terminal, and in our container, the last line is the link to the dashboard of your own
+/// node. The link has the node's token, which you need there to mark, to trace and to see records.
 ///
 /// To check only the node on this host, as a container does, use `stegcluster healthcheck`.
 #[derive(Debug, clap::Args)]
@@ -98,10 +103,21 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
         output::emit_json(true, &StatusJson { report: &seen.report, diagnosis })?;
     } else {
         print(&seen);
+        print_link(&cluster);
     }
     // A node that rejects the token has responded.
     let is_rejected = seen.report.health == Health::Unreachable && cluster.is_reachable();
     Ok(if is_rejected { exit::FAILED } else { code(seen.report.health) })
+}
+
+/// Prints the link to the dashboard. It has the node's token, so a file or a pipe does not get it.
+/// The exception is `docker exec`, which gives a command no terminal by default.
+fn print_link(cluster: &Cluster) {
+    if (std::io::stdout().is_terminal() || Runner::current() == Runner::Container)
+        && let Some(link) = cluster.dashboard_link()
+    {
+        output::print(&format!("\nDashboard: {link}\n"));
+    }
 }
 
 fn code(health: Health) -> exit::Code {

@@ -135,12 +135,12 @@ impl LongRequests {
         self: &Arc<Self>,
         client: &Client,
         index: usize,
+        token: Option<&super::Token>,
         request: &RawRequest,
     ) -> ClientResult<RawResponse> {
         let server = client.servers.nth(index);
         let agent = self.begin(client, index);
         let on_progress = |progress| self.watches[index].lock().record(progress);
-        let token = client.servers.token_for(server);
         let result = transport::send_tracked(
             &agent,
             server.url(),

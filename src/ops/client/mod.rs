@@ -330,13 +330,6 @@ impl Client {
         self.send(&RawRequest::get(format!("{path}&q={}", percent_encode(text))), RawResponse::json)
     }
 
-    /// Returns true if `server` says that this client may not read its records.
-    pub(crate) fn is_denied_records(&self, server: &Server, timeout: Duration) -> bool {
-        let request = page(&RecordFilter::default(), None, 1, Consistency::Stale);
-        let response = self.send_once::<serde::de::IgnoredAny>(server, &request, timeout);
-        response.is_err_and(|error| error.is_access_denied())
-    }
-
     /// Reads one record from `server` only, without retries.
     pub fn record_from(&self, server: &Server, id: &RecordId) -> ClientResult<RecordView> {
         self.send_once(server, &record(self.test_run.as_ref(), id), self.policy.attempt_timeout)
@@ -419,14 +412,10 @@ impl Client {
         timeout: Duration,
     ) -> ClientResult<T> {
         let timeout = timeout + self.servers.slack;
-        transport::send(
-            &self.agent,
-            server.url(),
-            self.servers.token_for(server),
-            request,
-            timeout,
-        )?
-        .json()
+        let send = |token: Option<&Token>| {
+            transport::send(&self.agent, server.url(), token, request, timeout)
+        };
+        self.servers.with_token_for(server, send)?.json()
     }
 
     /// Makes one attempt of a request that has `remaining` time for its retries.
@@ -438,11 +427,11 @@ impl Client {
     ) -> ClientResult<RawResponse> {
         let server = self.servers.nth(server_index);
         self.report_exposure(server, request);
-        if let Some(long_requests) = &self.long_requests {
-            return long_requests.send(self, server_index, request);
-        }
         let timeout = self.policy.attempt_timeout.min(remaining);
-        transport::send(&self.agent, server.url(), self.servers.token_for(server), request, timeout)
+        self.servers.with_token_for(server, |token| match &self.long_requests {
+            Some(long_requests) => long_requests.send(self, server_index, token, request),
+            None => transport::send(&self.agent, server.url(), token, request, timeout),
+        })
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.

@@ -168,7 +168,7 @@ impl FromStr for Server {
     }
 }
 
-/// A node on this host that accepts this user's admin requests, and forwards them to its peers.
+/// A node on this host whose token this user has. It forwards admin requests to its peers.
 #[derive(Debug, Clone)]
 pub struct AdminRelay {
     /// The name of the node that forwards.
@@ -259,7 +259,7 @@ impl Servers {
         Self { list: self.list.into_iter().map(|it| it.told_by(provenance)).collect(), ..self }
     }
 
-    /// Sends admin requests through `relays`.
+    /// Sends admin requests through `relays`. Any other request to one of them has its token too.
     pub fn with_relays(self, relays: Vec<AdminRelay>) -> Self {
         Self { relays, ..self }
     }
@@ -269,7 +269,19 @@ impl Servers {
         Self { token, ..self }
     }
 
-    /// Returns the token that is sent with every request to `server`.
+    /// Calls `send` with the token for `server`: its own if it is a relay, and else the user's.
+    pub(super) fn with_token_for<T>(
+        &self,
+        server: &Server,
+        send: impl Fn(Option<&Token>) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        match self.relays.iter().find(|relay| relay.server == *server) {
+            Some(relay) => relay.with_token(|token| send(Some(token))),
+            None => send(self.token_for(server)),
+        }
+    }
+
+    /// Returns the user's token, if `server` may get it.
     pub fn token_for(&self, server: &Server) -> Option<&Token> {
         let token = self.token.as_ref()?;
         if server.is_trusted() { Some(token) } else { None }

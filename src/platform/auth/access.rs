@@ -3,9 +3,9 @@
 //! `http::auth` decides which request needs which role. Only SHA-256 digests of tokens are kept,
 //! and tokens are never printed. `tokens` parses the operator's file.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
@@ -21,10 +21,11 @@ pub use super::tokens::{Principal, Role, TokensError, is_token};
 use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 
 use super::tokens::TokenTable;
+use crate::draft::{Draft, Existing, PRIVATE_MODE};
 use crate::observe::warnings::Warnings;
 
-/// The file in the data directory with the local admin token. Without a tokens file, every admin
-/// request needs this token.
+/// The file in the data directory with the local admin token. Without a tokens file, admin requests,
+/// records, `mark` and `trace` need this token.
 pub const LOCAL_TOKEN_FILE: &str = "admin.token";
 /// The environment variable that passes [`local_token`] on to the same node, or to those of a
 /// fleet.
@@ -74,7 +75,7 @@ impl AccessControl {
             Ok(Arc::new(TokenFile { path: path.to_owned(), tokens: RwLock::new(tokens) }))
         });
         let local_token_path = data_dir.join(LOCAL_TOKEN_FILE);
-        store_local_token(data_dir)
+        store_local_token(&local_token_path, PRIVATE_MODE)
             .map_err(|cause| AccessError::LocalToken { path: local_token_path.clone(), cause })?;
         let file = file.transpose()?;
         Ok(Self { file, local_token_path, warnings })
@@ -161,19 +162,19 @@ pub fn local_token() -> &'static str {
     &TOKEN
 }
 
-fn store_local_token(dir: &Path) -> io::Result<()> {
-    // Write to a temporary file first, so that no reader sees half a token.
-    let temporary = dir.join(format!("{LOCAL_TOKEN_FILE}.tmp"));
-    let _ = fs::remove_file(&temporary);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    writeln!(file, "{}", local_token())?;
-    fs::rename(&temporary, dir.join(LOCAL_TOKEN_FILE))
+/// Writes [`local_token`] to the file `path`, which gets exactly this `mode`. Blocks on the disk.
+pub fn store_local_token(path: &Path, mode: u32) -> io::Result<()> {
+    let draft = Draft::beside(path, PRIVATE_MODE)?;
+    writeln!(draft.file(), "{}", local_token())?;
+    if mode != PRIVATE_MODE {
+        // The umask would remove the group's bits from the mode of a new file.
+        draft.file().set_permissions(Permissions::from_mode(mode))?;
+    }
+    draft.publish(path, Existing::Replace)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     const READER: &str = "reader-token-0123456789";

@@ -4,6 +4,7 @@ use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
+use stegcluster_api::advice::Runner;
 use stegcluster_api::ident::TokenName;
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::access::{Principal, Role};
@@ -15,12 +16,15 @@ use super::{ClientService, ServerState};
 use crate::scheduler::Requester;
 use crate::service::Clearance;
 
-/// What a node without tokens serves to another machine.
+/// Who may use the private routes of a node that has no tokens file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exposure {
-    /// No route for which `is_private` is true.
+    /// Whoever has the node's token, and is on the node's machine. A projector may show that token.
     Private,
-    /// All routes. Admin requests still need the local token.
+    /// Whoever has the node's token. Through a container's published port, even the host looks like
+    /// another machine.
+    Container,
+    /// Anybody. Admin requests still need the node's token.
     Open,
 }
 
@@ -29,6 +33,8 @@ impl Exposure {
     pub fn of(config: &ServeConfig) -> Self {
         if config.settings.open && config.settings.tokens.is_none() {
             Self::Open
+        } else if Runner::current() == Runner::Container {
+            Self::Container
         } else {
             Self::Private
         }
@@ -49,13 +55,13 @@ fn segments(path: &str) -> (Option<&str>, Option<&str>) {
     }
 }
 
-/// Returns true if a node without tokens serves `path` only to its own machine.
+/// Returns true if a node without tokens demands its own token for `path`.
 pub(super) fn is_private(path: &str) -> bool {
     matches!(segments(path), (Some("api"), Some(route)) if !NAMELESS_ROUTES.contains(&route))
 }
 
 /// Returns the role that a route requires, or `None` if the route is public. Without a token file,
-/// only admin routes always need a token.
+/// only admin routes and private routes need a token.
 pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     let is_read = method == Method::GET || method == Method::HEAD;
     match segments(path) {
@@ -120,14 +126,18 @@ fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
         || proxy_headers.iter().any(|name| head.headers.contains_key(*name))
 }
 
-/// Returns true if the request comes straight from this machine, and not from another machine's
-/// page.
-fn is_local(conn: &ClientService, head: &Parts) -> bool {
+/// Returns true if neither a proxy nor another machine's page seems to have sent the request. A
+/// tunnel passes this check, so it must never give a right by itself.
+fn is_direct(conn: &ClientService, head: &Parts) -> bool {
     let service = &conn.context.service;
-    let ip = conn.client.ip().to_canonical();
     !is_proxied(head, service.deps().info.public_url.as_ref())
-        && (ip.is_loopback() || ip == conn.server.ip().to_canonical())
         && !origin::is_remote_page(&head.headers, &service.status())
+}
+
+/// Returns true if the request seems to come straight from this machine.
+fn is_local(conn: &ClientService, head: &Parts) -> bool {
+    let ip = conn.client.ip().to_canonical();
+    (ip.is_loopback() || ip == conn.server.ip().to_canonical()) && is_direct(conn, head)
 }
 
 /// Returns whose share of the node a request uses. Tokens do not matter for that.
@@ -139,21 +149,43 @@ pub(super) fn requester(conn: &ClientService, head: &Parts) -> Requester {
     }
 }
 
-/// Returns how much the response to an authorized request may reveal.
-pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
-    let context = &conn.context;
-    if !context.access.requires_tokens() {
-        if is_local(conn, head) {
-            return Clearance::Operator;
+/// What a request has shown to the node.
+#[derive(Debug, Clone)]
+pub enum Credential {
+    /// The request comes from where no token works.
+    Unusable,
+    Missing,
+    /// The token is malformed, unknown or removed.
+    Invalid,
+    Valid(Principal),
+}
+
+impl Credential {
+    /// Checks the request's token against the tokens that the node has now.
+    pub(super) fn of(conn: &ClientService, head: &Parts) -> Self {
+        let ServerState { access, exposure, .. } = &*conn.context;
+        let is_usable = match exposure {
+            _ if access.requires_tokens() => true,
+            Exposure::Private => is_local(conn, head),
+            Exposure::Container => is_direct(conn, head),
+            Exposure::Open => true,
+        };
+        if !is_usable {
+            return Self::Unusable;
         }
-        if context.exposure == Exposure::Private {
-            return Clearance::Visitor;
+        match bearer(&head.headers) {
+            Ok(None) => Self::Missing,
+            Ok(Some(token)) => access.authenticate(token).map_or(Self::Invalid, Self::Valid),
+            Err(_) => Self::Invalid,
         }
     }
-    let token = bearer(&head.headers).ok().flatten();
-    match token.and_then(|token| context.access.authenticate(token)).map(|it| it.role) {
-        Some(Role::Admin) => Clearance::Operator,
-        Some(role) if role >= Role::Read => Clearance::Reader,
+}
+
+/// Returns how much the response to an authorized request may reveal.
+pub(super) fn clearance(context: &ServerState, credential: &Credential) -> Clearance {
+    match credential {
+        Credential::Valid(Principal { role: Role::Admin, .. }) => Clearance::Operator,
+        Credential::Valid(Principal { role, .. }) if *role >= Role::Read => Clearance::Reader,
         _ if context.exposure == Exposure::Open => Clearance::Reader,
         _ => Clearance::Visitor,
     }
@@ -162,36 +194,36 @@ pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
 /// Checks that the request is allowed, and returns the name of its token, if it has one.
 ///
 /// # Errors
-/// - The token is missing, unknown, or lacks the required role.
-/// - A private route or an admin route was requested from another machine.
+/// The route needs a token, and `credential` is none with the required role.
 pub(super) fn authorize(
-    conn: &ClientService,
+    context: &ServerState,
     head: &Parts,
+    credential: &Credential,
 ) -> Result<Option<TokenName>, HttpError> {
-    let context = &conn.context;
     let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
-    let needs_token = context.access.requires_tokens();
-    if !needs_token {
-        // Another machine gains nothing by the local token, which a screen may have shown.
-        let is_admitted = || context.exposure == Exposure::Open || is_local(conn, head);
-        match needed {
-            Role::Admin if is_admitted() => {}
-            Role::Admin => return Err(HttpError::NoAdminToken),
-            _ if !is_private(head.uri.path()) || is_admitted() => return Ok(None),
-            _ => return Err(HttpError::Private),
+    let has_tokens_file = context.access.requires_tokens();
+    let is_admin = needed == Role::Admin;
+    let is_closed = is_private(head.uri.path()) && context.exposure != Exposure::Open;
+    if !has_tokens_file && !is_admin && !is_closed {
+        return Ok(None);
+    }
+    match credential {
+        Credential::Valid(Principal { role: has, .. }) if *has < needed => {
+            Err(HttpError::InsufficientRole { has: *has, needed })
         }
+        Credential::Valid(principal) => Ok(principal.name.clone()),
+        Credential::Invalid => Err(HttpError::UnknownToken),
+        Credential::Missing if has_tokens_file => Err(HttpError::NoToken { needed }),
+        Credential::Missing | Credential::Unusable if is_admin => Err(HttpError::NoAdminToken),
+        Credential::Missing => Err(HttpError::NoNodeToken),
+        Credential::Unusable => Err(HttpError::Private),
     }
-    match bearer(&head.headers)? {
-        Some(token) => match context.access.authenticate(token) {
-            None => Err(HttpError::UnknownToken),
-            Some(Principal { role: has, .. }) if has < needed => {
-                Err(HttpError::InsufficientRole { has, needed })
-            }
-            Some(principal) => Ok(principal.name),
-        },
-        None if needs_token => Err(HttpError::NoToken { needed }),
-        None => Err(HttpError::NoAdminToken),
-    }
+}
+
+/// Returns false if the node has a tokens file, and the token in `headers` is no longer in it.
+pub(super) fn is_token_current(context: &ServerState, headers: &HeaderMap) -> bool {
+    let is_known = |token| context.access.authenticate(token).is_some();
+    !context.access.requires_tokens() || bearer(headers).is_ok_and(|it| it.is_some_and(is_known))
 }
 
 /// Returns the token from the header `Authorization: Bearer TOKEN` (RFC 6750, section 2.1).

@@ -2,6 +2,7 @@
 //! new error cannot become a 500 by accident.
 
 use http::StatusCode;
+use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
@@ -23,7 +24,7 @@ use crate::service::{NotReady, ProgramError, ServiceError};
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
 
-/// `Retry-After` of every 429 and 503, in seconds.
+/// The shortest `Retry-After` of a 429 or 503, in seconds.
 const RETRY_AFTER_S: u64 = 1;
 
 /// The reader was requested from a build that lacks it.
@@ -67,23 +68,31 @@ pub enum HttpError {
     })]
     TooManyStreams(ConnLimitError),
     #[error(
-        "admin commands are accepted only from root and from the node's user, because they need the \
-         node's token. Run the command on a member's machine, as root or as that user, and without \
-         --servers. The token in admin.token works only from that machine, unless the node runs \
-         with --open"
+        "admin commands need the node's token. Run the command on a member's machine, and without \
+         --servers, {}. The token in admin.token works only from that machine, unless the node \
+         runs with --open",
+        Step::ActAsAdmin
     )]
     NoAdminToken,
     #[error(
-        "this cluster is private: a node lists records, marks images and traces leaks only for \
-         its own machine, and not through a proxy. Use your own node: leave out --servers, or \
-         open the link that `serve` prints. If your node has no quorum, `stegcluster status` says \
-         why. A machine that has no node can do this only if the cluster runs with --tokens or \
-         --open"
+        "records, mark and trace need the node's token. A command fetches it by itself if you run it \
+         {}. Otherwise put it into STEGCLUSTER_TOKEN, or send the header `Authorization: Bearer \
+         TOKEN`. It is in admin.token in the node's data directory. For a link that ends with it, {}",
+        Step::ActAsAdmin,
+        Step::ShowLink
+    )]
+    NoNodeToken,
+    #[error(
+        "this cluster is private: a node lists records, marks images and traces leaks only with its \
+         token, only for its own machine, and not through a proxy. Use your own node: leave out \
+         --servers, or open the link that `stegcluster status` prints. If your node has no quorum, \
+         that command says why. A machine that has no node can do this only if the cluster runs \
+         with --tokens or --open"
     )]
     Private,
     #[error(
-        "this cluster is private: from this machine, this route makes only temporary test records; add \
-         the header X-Test-Run, or use `stegcluster bench`"
+        "this cluster is private: without the node's token, this route makes only temporary test \
+         records; add the header X-Test-Run, or use `stegcluster bench`"
     )]
     OnlyTestRecords,
     #[error("this route needs a token with the role {needed}: Authorization: Bearer TOKEN")]
@@ -151,7 +160,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         | HttpError::ForeignOrigin
         | HttpError::UnknownHost { .. }
         | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),
-        HttpError::NoToken { .. } | HttpError::UnknownToken => {
+        HttpError::NoToken { .. } | HttpError::NoNodeToken | HttpError::UnknownToken => {
             (S::UNAUTHORIZED, Code::Unauthorized)
         }
         HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
@@ -181,6 +190,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             }
             SchedulerError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         },
+        ServiceError::Quota(_) => (S::TOO_MANY_REQUESTS, Code::Busy),
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
             (S::NOT_FOUND, Code::NotFound)
@@ -365,7 +375,11 @@ pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
         reply::header(&mut response, name, value);
     }
     if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-        reply::header(&mut response, "retry-after", RETRY_AFTER_S);
+        let seconds = match error {
+            HttpError::Service(ServiceError::Quota(cause)) => cause.retry_after().as_secs(),
+            _ => 0,
+        };
+        reply::header(&mut response, "retry-after", seconds.max(RETRY_AFTER_S));
     }
     response
 }

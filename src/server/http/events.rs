@@ -4,6 +4,7 @@
 //! whole cluster, and on request `traffic` with the number of messages that this node sent to its
 //! peers.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
+use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits::EVENTS_HISTORY_MAX;
@@ -21,6 +23,7 @@ use stegcluster_platform::net::conn_limit::ConnPermit;
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 
+use super::auth::{self, Credential};
 use super::error::HttpError;
 use super::{ClientService, HttpResult, reply};
 use crate::service::{Clearance, Service};
@@ -62,6 +65,13 @@ struct Visitor<'a> {
     own_node: Option<&'a NodeName>,
 }
 
+/// The `needs_token` event.
+#[derive(Serialize)]
+struct NeedsToken {
+    /// How to get the link with the token. It begins with a verb, and has no full stop.
+    advice: String,
+}
+
 type Frame = Result<Bytes, serde_json::Error>;
 
 /// Returns an event in the text format of the stream.
@@ -80,9 +90,12 @@ fn frame(name: &str, data: &impl Serialize, id: Option<String>) -> Frame {
 /// others, and immediately for election messages. After half a second without an event, the node
 /// sends an empty comment.
 ///
-/// If the node serves records, mark and trace only to its own machine, a client on another machine
-/// first gets the event `visitor`. Its field `own_node` names the member that has the client's IP
-/// address, or is null.
+/// A client that may not use records, mark and trace first gets one of two events, unless the node
+/// runs with `--tokens`. On another machine, it gets `visitor`, whose field `own_node` names the
+/// member that has the client's IP address, or is null. If it only lacks the node's token, it gets
+/// `needs_token`, whose field `advice` says how to get that.
+///
+/// The stream ends when its token is removed from the tokens file.
 ///
 /// `Last-Event-ID` is the `id` of the last change that the client received. The later changes are
 /// then sent first, and `history` is ignored.
@@ -99,6 +112,7 @@ pub async fn events(
     query: EventsQuery,
     permit: ConnPermit,
     connection: ClientService,
+    credential: Credential,
 ) -> HttpResult {
     let last = headers.get("last-event-id").and_then(|last| last.to_str().ok());
     let history = query.history.unwrap_or(0);
@@ -120,7 +134,9 @@ pub async fn events(
         stream::select_with_strategy(changes(&service, history, last), updates, |(): &mut ()| {
             stream::PollNext::Left
         });
-    let all = with_keepalives(stream::iter(visitor(&service, &connection)).chain(all));
+    let first = missing_rights(&service, &connection, &credential);
+    let all = with_keepalives(stream::iter(first).chain(all))
+        .take_while(move |_| ready(auth::is_token_current(&connection.context, &headers)));
     let stopped = service.deps().rt.token().clone().cancelled_owned();
     let mut response = reply::stream("text/event-stream", all.take_until(stopped), permit);
     reply::header(&mut response, "cache-control", "no-store");
@@ -140,10 +156,21 @@ fn with_keepalives(frames: impl Stream<Item = Frame>) -> impl Stream<Item = Fram
     })
 }
 
-/// Returns the `visitor` event, unless the client may use the private routes or could with a token.
-fn visitor(service: &Service, connection: &ClientService) -> Option<Frame> {
+/// Returns the event that says why the client may not use the private routes, if there is one.
+fn missing_rights(
+    service: &Service,
+    connection: &ClientService,
+    credential: &Credential,
+) -> Option<Frame> {
     if service.clearance() != Clearance::Visitor || connection.context.access.requires_tokens() {
         return None;
+    }
+    if !matches!(credential, Credential::Unusable) {
+        return Some(frame(
+            "needs_token",
+            &NeedsToken { advice: Step::ShowLink.to_string() },
+            None,
+        ));
     }
     let status = service.status();
     let client_ip = connection.client.ip().to_canonical();

@@ -40,7 +40,8 @@ pub struct WriteOptions {
     /// The record's id, chosen by the client. Requests with the same id and input give one record.
     #[param(rename = "Idempotency-Key", nullable = false)]
     pub id: Option<RecordId>,
-    /// With `quorum`, a node in solo mode rejects an embed instead of making it without a record.
+    /// With `quorum`, a node rejects an embed instead of making it without a record: with 503 in
+    /// solo mode, and with 429 if the client has no token and has reached its limit.
     /// `local` means the same as `none`. All other writes always need a quorum.
     #[param(rename = "X-Durability", required = false, default = "none")]
     pub min_durability: Durability,

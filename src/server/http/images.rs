@@ -139,7 +139,8 @@ fn warning_header(response: &mut Response, warnings: &[Warning]) {
 /// unknown: retry with the same `Idempotency-Key`.
 ///
 /// Responds once a quorum has the record on disk. After `solo_after` without a quorum, a node makes
-/// no record: `record` is null, `durability` is `none`, and there is the warning `no_record`.
+/// no record: `record` is null, `durability` is `none`, and there is the warning `no_record`. The
+/// same holds for a client without a token that has reached the limit on its records.
 #[utoipa::path(
     post, path = "/api/v1/embed", tag = "Images", params(WriteOptions),
     request_body(content = inline(EmbedForm), content_type = "multipart/form-data"),
@@ -200,9 +201,9 @@ pub async fn embed(
         request_id: embedded.id,
         node: service.deps().node.clone(),
         stego_image_b64: None,
-        durability: durability(embedded.receipt.as_ref()),
-        replayed: embedded.receipt.as_ref().is_some_and(|receipt| receipt.replayed),
-        record: embedded.receipt.map(|receipt| receipt.record.into()),
+        durability: durability(embedded.receipt.as_ref().ok()),
+        replayed: embedded.receipt.as_ref().is_ok_and(|receipt| receipt.replayed),
+        record: embedded.receipt.ok().map(|receipt| receipt.record.into()),
         changes: embedded.changes,
     };
     let file = embedded.outcome.stego.file;
@@ -212,9 +213,8 @@ pub async fn embed(
 
 fn summary(embedded: &EmbedResult) -> EmbedSummary {
     let mut summary = embedded.outcome.summary();
-    if embedded.receipt.is_none() {
-        let message = "this node has no quorum, so it made no record of this embed";
-        summary.warnings.push(Warning::new(NO_RECORD, message));
+    if let Err(cause) = &embedded.receipt {
+        summary.warnings.push(Warning::new(NO_RECORD, cause));
     }
     summary
 }
@@ -226,7 +226,7 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
     let media_type = Format::for_method(method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     warning_header(&mut response, &warnings);
-    record_headers(&mut response, service, &id, outcome.sha256, receipt.as_ref());
+    record_headers(&mut response, service, &id, outcome.sha256, receipt.as_ref().ok());
     reply::header(&mut response, "x-secret-size-bytes", secret_bytes);
     reply::header(&mut response, "x-cover-width", cover_info.width);
     reply::header(&mut response, "x-cover-height", cover_info.height);

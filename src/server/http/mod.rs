@@ -195,13 +195,15 @@ impl ClientService {
 
     /// Authorizes the request and runs its route.
     async fn route(&self, mut head: Parts, upload: Upload) -> HttpResult {
-        let token = auth::authorize(self, &head)?;
-        let clearance = auth::clearance(self, &head);
+        let credential = auth::Credential::of(self, &head);
+        let token = auth::authorize(&self.context, &head, &credential)?;
+        let clearance = auth::clearance(&self.context, &credential);
         let requester = auth::requester(self, &head);
         head.extensions.insert(self.context.service.for_request(requester, clearance));
         if let Some(name) = token {
             head.extensions.insert(name);
         }
+        head.extensions.insert(credential);
         head.extensions.insert(self.clone());
         // Pass the body as an extension: see `filters::upload`.
         head.extensions.insert(upload);

@@ -65,9 +65,10 @@ struct ApiDoc;
 
 const INTERNAL_TAG: &str = "Internal";
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
-    take the token in `admin.token` in the node's data directory. They and the routes with `x-private` \
-    then serve only the node's own machine, unless it runs with `--open`. `x-role` is the role that a route \
-    needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
+    and the routes with `x-private` take the token in `admin.token` in the node's data directory, \
+    and only from the node's own machine. With `--open`, they serve any machine, and only admin \
+    routes need the token. `x-role` is the role that a route needs: `monitor`, `read`, `embed` or \
+    `admin`. Each role includes the previous ones.";
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -239,7 +240,11 @@ fn shared_responses() -> Value {
         (414, &[TooLarge], &too_long),
         (415, &[NotAnImage], "the file is not a readable image"),
         (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
-        (429, &[Busy], "too many streams or connections came from this client"),
+        (
+            429,
+            &[Busy],
+            "this client has too many streams or connections, or has no token and may add no more records",
+        ),
         (500, &[Internal], "a bug, or a disk that cannot be read"),
         (
             503,

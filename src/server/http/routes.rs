@@ -92,8 +92,12 @@ fn node_routes() -> Vec<Route> {
     let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
     let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
     let with_headers = || get().and(headers()).boxed();
-    let events =
-        with_headers().and(query()).and(stream_permit()).and(connection()).then(events::events);
+    let events = with_headers()
+        .and(query())
+        .and(stream_permit())
+        .and(connection())
+        .and(warp::ext::get())
+        .then(events::events);
     let program = allow("GET").and(unpaused_service()).and(stream_permit()).then(program::program);
     vec![
         route("events", path!("cluster" / "events").and(events)),

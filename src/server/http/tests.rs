@@ -134,7 +134,11 @@ fn default_access() -> AccessControl {
 
 /// Returns the headers that a local client needs for `target`.
 fn credentials(target: &str) -> Vec<(&'static str, &'static str)> {
-    if target.starts_with("/admin/") { vec![as_admin()] } else { Vec::new() }
+    if target.starts_with("/admin/") || auth::is_private(target.split('?').next().unwrap()) {
+        vec![as_admin()]
+    } else {
+        Vec::new()
+    }
 }
 
 async fn send(routes: &ClientService, method: &str, target: &str) -> Response {
@@ -351,7 +355,7 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
         let response = send_from(routes, "put", &target, headers, client.parse().unwrap()).await;
         let is_admin = auth::required_role(&Method::GET, path)
             == Some(stegcluster_platform::auth::access::Role::Admin);
-        if response.status() == StatusCode::FORBIDDEN && !is_admin {
+        if matches!(response.status().as_u16(), 401 | 403) && !is_admin {
             forbidden.push(path.clone());
         }
     }
@@ -359,28 +363,35 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
 }
 
 #[tokio::test]
-async fn routes_with_names_are_only_for_the_own_machine() {
+async fn routes_with_names_need_the_token_and_the_own_machine() {
     let private = "/api/keys /api/pixel-digest /api/recipients /api/v1/mark /api/v1/records /api/v1/records/{id} \
                    /api/v1/report /api/v1/trace";
     let host = ("host", "127.0.0.1:8081");
     let members_page = ("origin", "http://192.0.2.2:8082");
     let proxied = &[("x-forwarded-for", "192.0.2.9")][..];
     let routes = router(&PauseGate::default());
-    for (client, headers, expected) in [
-        ("192.0.2.9:9", &[][..], private),
-        ("192.0.2.3:9", &[], private),
-        ("127.0.0.1:9", proxied, private),
-        ("192.0.2.2:9", proxied, private),
-        ("127.0.0.1:9", &[], ""),
-        ("[::ffff:127.0.0.1]:9", &[], ""),
-        ("192.0.2.2:9", &[], private),
-        ("192.0.2.2:9", &[as_admin()], private),
-        ("127.0.0.1:9", &[host, ("origin", "http://localhost:8081")], ""),
-        ("127.0.0.1:9", &[host, members_page], private),
-        ("127.0.0.1:9", &[host, members_page, ("x-requested-with", "stegcluster")], private),
-        ("127.0.0.1:9", &[host, ("sec-fetch-site", "cross-site")], private),
+    let container = router_with_exposure(&PauseGate::default(), Exposure::Container);
+    // The last two columns say whether the token works, on a laptop and in our container.
+    for (client, headers, on_laptop, in_container) in [
+        ("192.0.2.9:9", &[][..], false, true),
+        ("192.0.2.3:9", &[], false, true),
+        ("127.0.0.1:9", proxied, false, false),
+        ("192.0.2.2:9", proxied, false, false),
+        ("127.0.0.1:9", &[], true, true),
+        ("[::ffff:127.0.0.1]:9", &[], true, true),
+        ("127.0.0.1:9", &[host, ("origin", "http://localhost:8081")], true, true),
+        ("127.0.0.1:9", &[host, members_page], false, false),
+        ("127.0.0.1:9", &[host, members_page, ("x-requested-with", "stegcluster")], false, false),
+        ("127.0.0.1:9", &[host, ("sec-fetch-site", "cross-site")], false, false),
     ] {
-        assert_eq!(forbidden_paths(&routes, client, headers).await, expected, "{client}");
+        for (routes, is_admitted) in [(&routes, on_laptop), (&container, in_container)] {
+            assert_eq!(forbidden_paths(routes, client, headers).await, private, "{client}");
+            let wrong = [headers, &[("authorization", "Bearer 0123456789abcdef0123")]].concat();
+            assert_eq!(forbidden_paths(routes, client, &wrong).await, private, "{client}");
+            let right = [headers, &[as_admin()]].concat();
+            let expected = if is_admitted { "" } else { private };
+            assert_eq!(forbidden_paths(routes, client, &right).await, expected, "{client}");
+        }
     }
     let open = router_with_exposure(&PauseGate::default(), Exposure::Open);
     assert_eq!(forbidden_paths(&open, "192.0.2.9:9", proxied).await, "");
@@ -574,7 +585,8 @@ async fn headers_of_a_commit_are_checked() {
         ("x-durability", "none", StatusCode::OK),
         ("x-durability", "all", StatusCode::BAD_REQUEST),
     ] {
-        let response = send_from(&routes, "post", "/api/commit", &[(name, value)], client).await;
+        let response =
+            send_from(&routes, "post", "/api/commit", &[(name, value), as_admin()], client).await;
         assert_eq!(response.status(), expected, "{name}: {value}");
     }
 }
@@ -680,6 +692,31 @@ impl Fixture {
         headers.push(("content-type", &content_type));
         self.request("POST", path, &headers, &form(fields)).await
     }
+}
+
+#[tokio::test]
+async fn visitor_past_the_limit_embeds_without_a_record() {
+    let Fixture { node, .. } = Fixture::new();
+    let access = default_access();
+    let server =
+        make_service(node.service.clone(), PauseGate::default(), access, Exposure::Private);
+    let fixture = Fixture { node, server: server(local_caller()) };
+    let embed = async |headers: &[(&str, &str)], secret: &[u8]| {
+        fixture.form("/api/embed", headers, &[("file", secret)]).await
+    };
+    let first = [("idempotency-key", "first")];
+    assert_eq!(embed(&first, b"noon").await.json()["durability"], "quorum");
+    fixture.node.service.use_up_quota(None);
+
+    let past = embed(&[], b"noon").await.json();
+    assert_eq!((&past["record"], &past["durability"]), (&Value::Null, &"none".into()));
+    assert!(past["warnings"].to_string().contains("as they may in a day"), "{}", past["warnings"]);
+    let demanding = embed(&[("x-durability", "quorum")], b"noon").await;
+    assert_eq!((demanding.status(), demanding.header("retry-after").len()), (429, "86400".len()));
+    assert_eq!(embed(&first, b"noon").await.json()["replayed"], true);
+    assert_eq!(embed(&first, b"dusk").await.status(), 409);
+    assert_eq!(embed(&[as_admin()], b"noon").await.json()["durability"], "quorum");
+    assert_eq!(fixture.get("/api/v1/records").await.json()["total"], 2);
 }
 
 fn request(

@@ -42,10 +42,10 @@ use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
-use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
 use stegcluster_config::stored::{NodeData, Stored, inspect};
+use stegcluster_config::{ServeConfig, local_node};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
@@ -492,6 +492,7 @@ impl Node {
         if access.requires_tokens() {
             client_rt.spawn_until_stop("tokens", reload_tokens(access.clone(), client_rt.clone()));
         }
+        local_node::share_token_with_group(config);
         // The client port is bound already. It begins to accept connections a moment later.
         log_start(config, service.scheme(), &access);
         let (failed, listen_error) = oneshot::channel();
@@ -531,7 +532,8 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
     } else {
         let file = access.local_token_path().display();
         tracing::info!(
-            "the dashboard is at {page}; to control nodes there, use the token in {file}"
+            "the dashboard is at {page}, and its token is in {file}; for a link with that token, {}",
+            Step::ShowLink
         );
     }
     if !config.raft_listen.ip().is_loopback() && config.contacts().next().is_none() {

@@ -1,5 +1,5 @@
-//! Embeds a secret in a cover, and commits a record before responding. A node in solo mode makes
-//! no record.
+//! Embeds a secret in a cover, and commits a record before responding. [`NoRecord`] says when
+//! there is none.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use stegcluster_stego::{
 use stegcluster_types::{Digest, Method, OutputFormat};
 
 use super::seed::{EmbedIdentity, Seed};
-use super::{Clearance, ResponseForm, Result, Service, ServiceError, cost};
+use super::{Clearance, QuotaError, ResponseForm, Result, Service, ServiceError, cost};
 use crate::scheduler::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
@@ -57,13 +57,21 @@ pub struct EmbedRequest {
     pub test_run: Option<RecordId>,
 }
 
+/// Why a successful embed has no record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoRecord {
+    #[error("this node has no quorum, so it made no record of this embed")]
+    Solo,
+    #[error("this node made no record of this embed: {0}")]
+    Quota(QuotaError),
+}
+
 /// A finished embed.
 #[derive(Debug)]
 pub struct EmbedResult {
     /// The id of the request, and of its record.
     pub id: RecordId,
-    /// `None` in solo mode.
-    pub receipt: Option<Receipt>,
+    pub receipt: Result<Receipt, NoRecord>,
     pub outcome: EmbedOutcome,
     pub changes: Option<Changes>,
     /// The memory reserved for the response.
@@ -122,11 +130,13 @@ impl Service {
             ..Record::blank(identity.id.clone(), self.deps().node.clone(), clock::unix_ms())
         };
         let receipt = match self.put(record).await {
-            Ok(receipt) => Some(receipt),
-            Err(ServiceError::Submit(SubmitError::Solo)) if !input.request.needs_record => None,
+            Ok(receipt) => Ok(receipt),
+            Err(error) if input.request.needs_record => return Err(error),
+            Err(ServiceError::Submit(SubmitError::Solo)) => Err(NoRecord::Solo),
+            Err(ServiceError::Quota(cause)) => Err(NoRecord::Quota(cause)),
             Err(error) => return Err(error),
         };
-        if let Some(Receipt { record, .. }) = &receipt
+        if let Ok(Receipt { record, .. }) = &receipt
             && !describes(record, &input, &output)
         {
             // The id has an earlier record. The new image has none, and must not leave the node.

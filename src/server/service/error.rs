@@ -1,5 +1,7 @@
 //! Service errors. Each variant is a situation that a client can act on.
 
+use std::time::Duration;
+
 use std::io;
 
 use stegcluster_api::ident::RecordId;
@@ -51,6 +53,8 @@ impl From<io::Error> for ProgramError {
 /// Why an operation failed. `http::error` maps each variant to a status.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ServiceError {
+    #[error("this node makes no record: {0}")]
+    Quota(QuotaError),
     #[error(transparent)]
     Scheduler(#[from] SchedulerError),
     #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
@@ -111,4 +115,35 @@ pub enum ServiceError {
     Stopping,
     #[error("internal error: the request panicked; see this node's log")]
     Panicked,
+}
+
+/// Why a client without a token gets no new record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum QuotaError {
+    #[error(
+        "clients without a token have made as many records as they may in a day; send the node's \
+         token, or try again in {} minutes",
+        retry_after.as_secs().div_ceil(60)
+    )]
+    Records { retry_after: Duration },
+    #[error(
+        "the cluster has as many test records as clients without a token may make; send the node's \
+         token, or try again when the running tests have ended"
+    )]
+    TestRecords,
+    #[error(
+        "its disk is almost full, and the rest is kept for clients with a token; use another node, \
+         or free some space"
+    )]
+    LowDisk,
+}
+
+impl QuotaError {
+    /// Returns when another attempt may succeed.
+    pub fn retry_after(self) -> Duration {
+        match self {
+            Self::Records { retry_after } => retry_after,
+            Self::TestRecords | Self::LowDisk => stegcluster_api::limits::TEST_RUN_IDLE_MAX,
+        }
+    }
 }

@@ -31,6 +31,7 @@ pub(crate) mod testing;
 mod tests;
 mod trace;
 mod upload;
+mod visitor_quota;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -41,7 +42,7 @@ use tokio::sync::{mpsc, watch};
 
 pub use self::cost::ResponseForm;
 pub use self::embed::{EmbedRequest, EmbedResult};
-pub use self::error::{ProgramError, Result, ServiceError};
+pub use self::error::{ProgramError, QuotaError, Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
@@ -66,6 +67,7 @@ use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::codecs::WatermarkCodecs;
+use self::visitor_quota::VisitorQuota;
 use crate::scheduler::{Requester, Reservation, Scheduler, SchedulerError};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
@@ -123,7 +125,7 @@ pub enum Clearance {
     Visitor,
     /// The client may read records.
     Reader,
-    /// The client is on this node's machine, or has an admin token.
+    /// The client has an admin token.
     Operator,
 }
 
@@ -150,6 +152,7 @@ struct ServiceState {
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
     watermarks: Arc<WatermarkCodecs>,
+    visitor_quota: Mutex<VisitorQuota>,
 }
 
 impl Service {
@@ -161,6 +164,7 @@ impl Service {
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),
+            visitor_quota: Mutex::default(),
             erasing: tokio::sync::Mutex::default(),
             deps,
         };

@@ -8,7 +8,7 @@ use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_platform::clock;
 
-use super::{Result, Service, ServiceError};
+use super::{Clearance, Result, Service, ServiceError};
 
 impl Service {
     /// Returns the record with this id.
@@ -53,24 +53,32 @@ impl Service {
     }
 
     /// Like [`Self::submit`], but leaves the comparison with an existing record to the caller.
-    ///
-    /// Idempotency keys are scoped to their token: this never returns another token's record. If
-    /// another token has the id, the record gets the id from [`Record::scoped_to_token`].
     pub(super) async fn put(&self, record: Record) -> Result<Receipt> {
         let service = self.clone();
         self.detached("record", async move {
-            let ledger = &service.deps().ledger;
-            let by = record.by.clone();
-            let mut receipt = ledger.put(record.clone()).await?;
-            if receipt.record.by != by {
-                receipt = ledger.put(record.scoped_to_token()).await?;
+            match service.clearance {
+                Clearance::Visitor => service.put_for_visitor(record).await,
+                Clearance::Reader | Clearance::Operator => service.put_unlimited(record).await,
             }
-            if receipt.record.by != by {
-                return Err(ServiceError::IdempotencyConflict { id: receipt.record.id });
-            }
-            Ok(receipt)
         })
         .await
+    }
+
+    /// Commits `record`, or returns the existing record with the same id.
+    ///
+    /// Idempotency keys are scoped to their token: this never returns another token's record. If
+    /// another token has the id, the record gets the id from [`Record::scoped_to_token`].
+    pub(super) async fn put_unlimited(&self, record: Record) -> Result<Receipt> {
+        let ledger = &self.deps().ledger;
+        let by = record.by.clone();
+        let mut receipt = ledger.put(record.clone()).await?;
+        if receipt.record.by != by {
+            receipt = ledger.put(record.scoped_to_token()).await?;
+        }
+        if receipt.record.by != by {
+            return Err(ServiceError::IdempotencyConflict { id: receipt.record.id });
+        }
+        Ok(receipt)
     }
 
     /// Commits a record without an image. Runs to completion even if this future is dropped.

@@ -11,6 +11,12 @@ import path from "node:path";
 const BINARY = process.env.STEGCLUSTER;
 const WAIT_MS = 30_000;
 
+/** The nodes of all tests share this token, like those of `serve --local`, unless a test says otherwise. */
+export const TOKEN = "the-token-of-the-browser-tests";
+
+/** Like `fetch`, with the nodes' token. */
+export const fetchAsOwner = (url, init = {}) => fetch(url, { ...init, headers: { ...init.headers, Authorization: `Bearer ${TOKEN}` } });
+
 /** @returns {Promise<number[]>} free local ports. */
 export async function freePorts(count) {
   const servers = Array.from({ length: count }, () => createServer());
@@ -86,6 +92,7 @@ export class Cluster {
     node.log = "";
     node.process = spawn(BINARY, ["serve", "--config", path.join(this.dir, "cluster.yaml"), "--id", id, ...this.flags], {
       stdio: ["ignore", "pipe", "pipe"],
+      env: { ...process.env, STEGCLUSTER_INHERITED_TOKEN: node.token ?? TOKEN },
     });
     for (const stream of [node.process.stdout, node.process.stderr]) stream.on("data", (text) => (node.log += text));
   }

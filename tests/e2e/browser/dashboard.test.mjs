@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
-import { Cluster, freePorts, startLocalCluster, until } from "./cluster.mjs";
+import { Cluster, fetchAsOwner, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
 import { assertAccessible, close, download, drop, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
 
@@ -262,7 +262,7 @@ describe("three nodes", () => {
       await page.waitForSelector("#mark-summary");
       const names = await page.$$eval("#mark-copies li > button", (buttons) => buttons.map((button) => button.ariaLabel));
       assert.deepEqual(names, ["Download photo.press.jpg", "Download photo.legal.jpg"]);
-      const { id } = (await (await fetch(`${cluster.url("n2")}/api/v1/records?for=press`)).json()).records[0];
+      const { id } = (await (await fetchAsOwner(`${cluster.url("n2")}/api/v1/records?for=press`)).json()).records[0];
       assert.equal(await page.textContent(`#mark-copies [aria-label="Details of record ${id}"]`), `…${id.slice(-12)}`);
       await textIs(page, "#mark-shown", /^The copy for press$/);
       await page.click("#mark-flip");
@@ -534,8 +534,8 @@ describe("three nodes", () => {
   });
 
   test("the ledger is paged and searched", async () => {
-    for (let i = 0; i < 30; i += 1) await fetch(`${cluster.url("n1")}/api/commit`, { method: "POST" });
-    const newest = await (await fetch(`${cluster.url("n1")}/api/commit`, { method: "POST", headers: { "Idempotency-Key": "0-new" } })).json();
+    for (let i = 0; i < 30; i += 1) await fetchAsOwner(`${cluster.url("n1")}/api/commit`, { method: "POST" });
+    const newest = await (await fetchAsOwner(`${cluster.url("n1")}/api/commit`, { method: "POST", headers: { "Idempotency-Key": "0-new" } })).json();
     const { time, replayed, ...record } = newest;
     await restore(cluster, { ...record, id: "0-old", time_ms: 1000 });
     await withPage(cluster.url("n2"), {}, async (page) => {
@@ -652,7 +652,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
       await healthyLeader(page);
       await show(page, "load");
-      const total = async () => (await (await fetch(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
+      const total = async () => (await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
       const before = await total();
       const ended = page.waitForResponse("**/api/test-runs/*/end");
       await page.selectOption("#bench-mode", "commit");
@@ -938,10 +938,11 @@ describe("serve --local 3", () => {
     });
   });
 
-  test("the Mark view says that the cluster is temporary", async () => {
+  test("the Mark view of a temporary cluster says what to start instead", async () => {
     await withPage(local.link, {}, async (page) => {
       await show(page, "mark");
-      await page.waitForSelector("#mark-temporary");
+      await textIs(page, "#mark-temporary", /marks no copies.*stegcluster serve/s);
+      assert.ok(await page.isHidden("#mark-form"));
       await show(page, "records");
       await textIs(page, "#records-total", /^0 records/);
     });
@@ -1163,7 +1164,7 @@ describe("batches and formats", () => {
 
   after(() => cluster.stop());
 
-  const total = async () => (await (await fetch(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
+  const total = async () => (await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
 
   async function mark(page, summary) {
     await page.click("#mark-form button[type=submit]");
@@ -1252,7 +1253,7 @@ describe("batches and formats", () => {
       const rows = all.get("manifest.csv").toString().trim().split("\r\n").slice(1);
       assert.equal(rows.length, 4);
       for (const [recipient, , file, id, zip] of rows.map((row) => row.split(","))) {
-        const record = await (await fetch(`${cluster.url("n1")}/api/v1/records/${id}`)).json();
+        const record = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records/${id}`)).json();
         const copy = unzip(all.get(zip)).get(file.replace(`${recipient}/`, ""));
         assert.deepEqual([record.mark.for, record.stego_sha256], [recipient, createHash("sha256").update(copy).digest("hex")]);
       }
@@ -1387,7 +1388,7 @@ describe("batches and formats", () => {
     const form = new FormData();
     form.set("file", new Blob([PNG_COVER]));
     form.set("for", "anna");
-    const marked = await (await fetch(`${cluster.url("n1")}/api/v1/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
+    const marked = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
     const { record } = marked;
     const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, findings: [finding([0], [], [])], warnings: [{ code: "frames_ignored", message: "only one frame was searched" }] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
@@ -1552,7 +1553,7 @@ describe("batches and formats", () => {
       const assertTraceable = async () => {
         await mark(page, /^Marked 1 of 1 copy/);
         const { bytes } = await download(page, "#mark-copies li > button");
-        const { records } = await (await fetch(`${cluster.url("n1")}/api/v1/records?for=erika`)).json();
+        const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?for=erika`)).json();
         assert.deepEqual(records.map((record) => record.stego_sha256), [createHash("sha256").update(bytes).digest("hex")]);
       };
       execFileSync(process.env.STEGCLUSTER, ["records", "forget", "--for", "erika", "--yes", "--servers", cluster.url("n1")], { stdio: "pipe", env: { HOME: cluster.dir } });
@@ -1655,6 +1656,39 @@ describe("batches and formats", () => {
   });
 });
 
+test("a page without the node's token says how to get it, and keeps its form and its results", async () => {
+  const cluster = await Cluster.start(1);
+  try {
+    await cluster.healthy("n1");
+    await withPage(`${cluster.url("n1")}/#/mark`, { hasToken: false }, async (page) => {
+      const notice = "#view-mark .if-needs-token";
+      await textIs(page, notice, /run stegcluster status in a terminal/);
+      await assertAccessible(page, "the notice about the token");
+      await page.setInputFiles("#mark-image input", { name: "a.png", mimeType: "image/png", buffer: PNG_COVER });
+      await page.fill("#mark-names", "anna");
+      await page.click("#mark-form [type=submit]");
+      await page.fill("#token-input", `${cluster.url("n1")}/#token=${await cluster.adminToken("n1")}`);
+      await page.keyboard.press("Enter");
+      await page.waitForSelector("#mark-figure");
+      await page.waitForSelector(notice, { state: "hidden" });
+
+      await cluster.kill("n1");
+      cluster.nodes.get("n1").token = "the-token-of-the-next-start";
+      cluster.run("n1");
+      await page.waitForSelector(notice);
+      assert.ok(await page.isVisible("#mark-figure"));
+      await page.evaluate(() => (location.hash = "#token=the-token-of-the-next-start"));
+      await page.waitForSelector(notice, { state: "hidden" });
+      assert.ok(await page.isVisible("#mark-figure"));
+      assert.equal(await page.inputValue("#mark-names"), "anna");
+      await show(page, "records");
+      await textIs(page, "#records-total", /^1 record/);
+    });
+  } finally {
+    await cluster.stop();
+  }
+});
+
 test("a node with tokens requires one, and each token allows its role", async () => {
   const [monitor, embedder] = ["m".repeat(43), "e".repeat(43)];
   const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-tokens-"));
@@ -1720,7 +1754,7 @@ describe("behind nginx", () => {
         await foreign.goto(`http://evil.example.com:${port}/`);
         const request = { method: "POST", headers: { "X-Requested-With": "stegcluster", "Idempotency-Key": "forged" } };
         await assert.rejects(foreign.evaluate((args) => fetch(...args), [`${url}api/commit`, request]));
-        assert.equal((await fetch(`${cluster.url("n1")}/api/v1/records/forged`)).status, 404);
+        assert.equal((await fetchAsOwner(`${cluster.url("n1")}/api/v1/records/forged`)).status, 404);
       }),
     );
   });

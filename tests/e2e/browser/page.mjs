@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
+import { TOKEN } from "./cluster.mjs";
 
 const executablePath = process.env.CHROMIUM || "/usr/bin/chromium";
 const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
@@ -22,8 +23,8 @@ export async function close() {
   browser = null;
 }
 
-/** Runs `work` with a page at `url`. */
-export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion } = {}, work) {
+/** Runs `work` with a page at `url`. By default, the tab has the token, as if it was opened by the link. */
+export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion, hasToken = true } = {}, work) {
   const context = await (await launch()).newContext({ viewport: { width, height }, colorScheme, reducedMotion, acceptDownloads: true });
   const page = await context.newPage();
   const errors = [];
@@ -38,6 +39,7 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
   await page.addInitScript(() => {
     addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective} ${event.blockedURI}`));
   });
+  if (hasToken) await page.addInitScript((token) => location.protocol.startsWith("http") && (sessionStorage["stegcluster.token"] ??= token), TOKEN);
   page.setDefaultTimeout(60_000);
   try {
     await page.goto(url);

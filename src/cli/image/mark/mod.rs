@@ -42,7 +42,7 @@ use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
-use crate::flags::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::flags::servers::{ServersArgs, watermark_client};
 use crate::output;
 use crate::output::destination::Destination;
 

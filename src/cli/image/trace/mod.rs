@@ -28,7 +28,7 @@ use super::batch::{Batch, Job, Messages, Processed};
 use super::original_list::OriginalList;
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
-use crate::flags::servers::{ServersArgs, watermark_client, watermark_servers};
+use crate::flags::servers::{ServersArgs, watermark_client};
 use crate::output;
 use crate::output::destination::Destination;
 
@@ -144,7 +144,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
     let cluster = args.servers.cluster()?;
-    let servers = watermark_servers(&cluster)?;
+    let servers = cluster.watermark_servers()?;
     let client = watermark_client(servers.clone());
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let source = if args.blind {

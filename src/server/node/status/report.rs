@@ -232,6 +232,7 @@ impl StatusPublisher {
             } else {
                 AuthMode::Open
             },
+            open: config.settings.open && config.settings.tokens.is_none(),
             nodes,
             invited: non_members::invited(&self.replica),
             lost_data: self.replica.members.without_data().into_iter().map(|it| it.name).collect(),

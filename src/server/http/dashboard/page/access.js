@@ -1,7 +1,7 @@
 // Prompts for an access token when a node requires one. The token is kept for this browser tab
 // only, and goes only to the machine that served this page.
 
-import { byId, h } from "./dom.js";
+import { byId, prose } from "./dom.js";
 import { isOwnMachine, state } from "./state.js";
 
 const KEY = "stegcluster.token";
@@ -24,6 +24,8 @@ function setToken(value) {
   } catch {
     // Storage is unavailable, so the token lasts only until the page is closed.
   }
+  // The node decides anew, when the page connects with this token.
+  if (token) state.tokenAdvice = null;
   for (const listener of listeners) listener();
   showButton();
 }
@@ -51,15 +53,21 @@ export function promptToken(node, reason) {
 /** Returns the token in the link that `serve` prints, or null if `text` is no such link. */
 const tokenInLink = (text) => new URLSearchParams(text.split("#")[1] ?? "").get("token");
 
+/** Says where the token of `node` is. */
+export function howToGetToken(node) {
+  const advice = state.tokenAdvice ?? "run `stegcluster status` on the node’s machine";
+  return `To get the token, ${advice}, and paste the link that it prints. The token is also in the file \`admin.token\` in the data directory of ${node}. It is new after each start of the node.`;
+}
+
+/** Why the views Mark, Trace and Records ask for a token. */
+export const NAMES_NEED_TOKEN = "The names of recipients are private, so this page needs the node’s token.";
+
 function showPrompt(node, reason) {
   const dialog = byId("token-dialog");
   const input = byId("token-input");
   byId("token-why").textContent = reason;
-  byId("token-where").replaceChildren(
-    ...(!node || state.status?.access === "tokens"
-      ? ["Your operator has one for you, from the cluster’s token file."]
-      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node}. You can also paste the link that the node prints in its terminal.`]),
-  );
+  const isFromFile = !node || state.status?.access === "tokens";
+  byId("token-where").replaceChildren(...prose(isFromFile ? "Your operator has one for you, from the cluster’s token file." : howToGetToken(node)));
   input.value = "";
   dialog.returnValue = "";
   dialog.showModal();
@@ -67,10 +75,10 @@ function showPrompt(node, reason) {
     dialog.addEventListener(
       "close",
       () => {
-        const given = dialog.returnValue === "use" && input.value.trim() !== "";
-        if (given) setToken(tokenInLink(input.value.trim()) ?? input.value.trim());
+        const isTyped = dialog.returnValue === "use" && input.value.trim() !== "";
+        if (isTyped) setToken(tokenInLink(input.value.trim()) ?? input.value.trim());
         input.value = "";
-        resolve(given);
+        resolve(isTyped || dialog.returnValue === "link");
       },
       { once: true },
     );
@@ -99,11 +107,12 @@ export async function waitForToken() {
 }
 
 /** Takes the token from the link that `serve` prints, and removes it from the address bar. */
-function takeLinkToken() {
+function takeLinkToken(event) {
   const given = tokenInLink(location.hash);
   if (!given) return;
-  history.replaceState(null, "", "#/");
+  history.replaceState(null, "", (event && new URL(event.oldURL).hash) || "#/");
   setToken(given);
+  byId("token-dialog").close("link");
 }
 
 export function startAccess() {
@@ -111,5 +120,6 @@ export function startAccess() {
   // A link that is pasted into an open dashboard does not reload the page.
   addEventListener("hashchange", takeLinkToken);
   showButton();
+  for (const button of document.querySelectorAll(".if-needs-token button")) button.addEventListener("click", () => promptToken(state.home, NAMES_NEED_TOKEN));
   byId("forget-token").addEventListener("click", forgetToken);
 }

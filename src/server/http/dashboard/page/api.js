@@ -1,7 +1,7 @@
 // Sends API requests. Files, names, passphrases and tokens go only to the machine that served this
 // page. The message of an error has its advice, in the node's words. Start reading at `request`.
 
-import { promptToken, forgetToken, tokenFor } from "./access.js";
+import { forgetToken, NAMES_NEED_TOKEN, promptToken, tokenFor } from "./access.js";
 import { note, prose } from "./dom.js";
 import { sha256 } from "./sha256.js";
 import { isOwnMachine, state } from "./state.js";
@@ -11,6 +11,8 @@ import { bytes, sentence } from "./format.js";
 /** The most that the files of one request may have, from `api/limits.rs`. */
 export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
 const WATCH_INTERVAL_MS = 250;
+/** The routes of this page that need the node's token. */
+const PRIVATE_PATH = /^\/api\/(v1\/)?(mark|trace|report|records|recipients|pixel-digest)\b/;
 
 /**
  * The words for each remedy that a warning or an error may have. They name the controls of this
@@ -95,11 +97,12 @@ function checkSize(files) {
 
 async function requestNode(node, path, { admin = false, why = "", isLost = isGone, headers = {}, signal, ...init }) {
   const base = baseUrl(node);
+  const hasNames = PRIVATE_PATH.test(path);
   for (;;) {
     const token = tokenFor(base);
-    // Admin requests always need a token, so prompt for it before the first attempt.
-    if (admin && !token) {
-      if (!(await promptToken(node, why))) throw aborted();
+    // Prompt before the first attempt, so that no upload is in vain.
+    if ((admin && !token) || (hasNames && state.tokenAdvice !== null)) {
+      if (!(await promptToken(node, why || NAMES_NEED_TOKEN))) throw aborted();
       continue;
     }
     const auth = token ? { Authorization: `Bearer ${token}` } : {};
@@ -135,7 +138,7 @@ async function requestNode(node, path, { admin = false, why = "", isLost = isGon
       if (token && response.status === 401 && (!state.home || node === state.home)) forgetToken();
       const reason = !token ? "" : response.status === 401 ? `${node} did not accept the token. ` : "This token does not have enough rights. ";
       // Prompt until the node accepts a token, or the user cancels.
-      if (await promptToken(node, reason + (why || "This cluster requires an access token."))) continue;
+      if (await promptToken(node, reason + (why || (state.status?.access === "tokens" ? "This cluster requires an access token." : NAMES_NEED_TOKEN)))) continue;
       throw aborted();
     }
     const problem = await response.json().catch(() => null);

@@ -1,12 +1,14 @@
 // Offers only what can work. The situation is a set of classes on the root element, by which the
 // style sheet hides parts of the page. Buttons whose request would fail are disabled.
 
-import { byId, setAttr, setText } from "./dom.js";
+import { howToGetToken, NAMES_NEED_TOKEN, onTokenChange } from "./access.js";
+import { byId, prose, setAttr, setText } from "./dom.js";
 import { currentView, refreshView } from "./router.js";
 import { isAtNodePort, isFromSoloNode, nodes, on, state } from "./state.js";
 import { isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
-let wasGone = false;
+let wasUsable = false;
+let shownAdvice = null;
 
 /** Links a visitor to the node on the browser's machine, if there is one that works. */
 function showOwnNodeLink() {
@@ -20,6 +22,13 @@ function showOwnNodeLink() {
   }
 }
 
+function showTokenAdvice() {
+  // Replacing the same text would end the user's selection in it.
+  if (state.tokenAdvice === shownAdvice) return;
+  shownAdvice = state.tokenAdvice;
+  for (const text of document.querySelectorAll(".if-needs-token p")) text.replaceChildren(...prose(`${NAMES_NEED_TOKEN} ${howToGetToken(state.home)}`));
+}
+
 function show() {
   if (!state.status) return;
   const own = ownStatus();
@@ -30,6 +39,7 @@ function show() {
     "is-large": state.status.nodes.length > 3,
     "is-temporary": state.status.temporary,
     "is-visitor": state.visitor !== null,
+    "needs-token": state.tokenAdvice !== null,
     "is-gone": isOwnNodeGone(),
     "is-silent": isSilent(),
     "is-not-recording": !isRecording,
@@ -40,8 +50,10 @@ function show() {
   const has = { "any-node": !isSilent(), "own-node": !isGone, quorum: isRecording, "own-quorum": !isGone && isRecording };
   for (const control of document.querySelectorAll("[data-needs]")) control.disabled = !has[control.dataset.needs];
   for (const option of document.querySelectorAll("option:disabled:checked")) option.parentElement.selectedIndex = 0;
-  if (wasGone && !isGone) refreshView();
-  wasGone = isGone;
+  showTokenAdvice();
+  const isUsable = !isGone && state.tokenAdvice === null;
+  if (isUsable && !wasUsable) refreshView();
+  wasUsable = isUsable;
   setText(byId("cluster-name"), state.status.cluster_name);
 }
 
@@ -58,5 +70,6 @@ export function startAvailability() {
   showEncryption();
   on("status", show);
   on("streams", show);
+  onTokenChange(show);
   addEventListener("hashchange", show);
 }

@@ -11,7 +11,7 @@ import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, stored
 const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
 
 /** Warnings about the node. They come with a copy, but say nothing about its image. */
-const NODE_WARNINGS = ["only_ledger", "temporary_ledger", "wrong_clock"];
+const NODE_WARNINGS = ["only_ledger", "wrong_clock"];
 
 /** Returns true if no other copy can succeed after `error`. */
 const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.isTransient;

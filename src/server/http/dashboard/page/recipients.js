@@ -1,10 +1,12 @@
 // The list of recipients in the Mark view. The node parses it, by the same rules as for the command
 // line, and this module shows the result while the user types. Start at `readRecipients`.
 
+import { onTokenChange, tokenFor } from "./access.js";
 import { requestJson, warningNotes } from "./api.js";
 import { byId, h } from "./dom.js";
 import { plural } from "./format.js";
 import { Outcome, typingPause } from "./outcome.js";
+import { state } from "./state.js";
 
 const FORMATS = {
   lines: "read as one name on each line; a comma is part of the name",
@@ -50,11 +52,17 @@ function useSource(chosen) {
   file = chosen;
   if (file) textarea.value = "";
   textarea.placeholder = file ? `The list is from ${file.name}. Type here to replace it.` : "";
-  if (hasRecipients()) preview.run("read the list", showList);
+  showPreview();
+}
+
+function showPreview() {
+  // Only the node can read the list. A prompt for its token would interrupt the user's typing.
+  if (hasRecipients() && state.tokenAdvice === null) preview.run("read the list", showList);
   else preview.clear();
 }
 
 export function startRecipients() {
+  onTokenChange(() => tokenFor(".") && showPreview());
   textarea.addEventListener("input", () => useSource(null));
   textarea.addEventListener("drop", ({ dataTransfer }) => {
     if (!dataTransfer.files.length) return;

@@ -5,6 +5,7 @@ import { byId, code, facts, h, shortId } from "./dom.js";
 import { pixelDigest } from "./originals.js";
 import { Outcome, onSubmit, typingPause } from "./outcome.js";
 import { onShown } from "./router.js";
+import { state } from "./state.js";
 import { mustReadStale } from "./streams.js";
 import { NONE, bytes, plural } from "./format.js";
 
@@ -159,9 +160,11 @@ function openRecord(record) {
 }
 
 export function startRecords() {
-  form.addEventListener("input", () => showPage([], typingPause));
+  // Without the token, the view keeps what it shows, and only a search asks for the token.
+  const update = (wait) => state.status && state.tokenAdvice === null && showPage([], wait);
+  form.addEventListener("input", () => update(typingPause));
   onSubmit(form, () => showPage([]));
-  onShown("records", () => showPage([]));
+  onShown("records", () => update());
   byId("records-image-clear").addEventListener("click", () => {
     form.elements.image.value = "";
     showPage([]);

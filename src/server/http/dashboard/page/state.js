@@ -44,6 +44,8 @@ export const state = {
   home: null,
   /** `{own_node}` if the home node serves this browser no private routes, and otherwise null. */
   visitor: null,
+  /** How to get the home node's token, if this page lacks only that for the private routes. */
+  tokenAdvice: null,
   /** True while the home node refuses its events for want of a valid token. */
   lacksToken: false,
 };

@@ -64,6 +64,10 @@ class Stream {
     this.stopped = false;
     /** The `visitor` event of the present connection, or null. It precedes the first status. */
     this.visitor = null;
+    /** Likewise, the advice of the `needs_token` event. */
+    this.tokenAdvice = null;
+    /** True if the present connection is ended only to send a new token. */
+    this.isRenewing = false;
     /** Ends the current attempt. Null between two attempts. */
     this.abort = null;
     this.run();
@@ -82,6 +86,13 @@ class Stream {
     this.abort?.abort();
   }
 
+  /** Connects again at once, so that the node sees the page's new token. */
+  renew() {
+    this.isRenewing = true;
+    this.abort?.abort();
+    this.wake?.();
+  }
+
   async run() {
     while (!this.stopped) {
       if (isSuspended) {
@@ -91,7 +102,7 @@ class Stream {
       const status = await this.follow().catch(() => 0);
       this.abort.abort();
       this.abort = null;
-      if (isSuspended) continue;
+      if (isSuspended || this.isRenewing) continue;
       if (this.home) state.lacksToken = status === 401;
       this.setBroken();
       if (this.stopped) return;
@@ -112,6 +123,8 @@ class Stream {
     this.quietTicks = 0;
     this.status = null;
     this.visitor = null;
+    this.tokenAdvice = null;
+    this.isRenewing = false;
     const token = tokenFor(this.base);
     const response = await fetch(`${this.base}/cluster/events?traffic=1`, {
       headers: token ? { Authorization: `Bearer ${token}` } : {},
@@ -150,11 +163,14 @@ class Stream {
       emit("traffic", { ...JSON.parse(data), node: this.node });
     } else if (event === "visitor") {
       this.visitor = JSON.parse(data);
+    } else if (event === "needs_token") {
+      this.tokenAdvice = JSON.parse(data).advice;
     }
   }
 
   setHome(node) {
     state.visitor = this.visitor;
+    state.tokenAdvice = this.tokenAdvice;
     state.lacksToken = false;
     if (this.node === node) return;
     // Behind a load balancer, the same URL may now lead to another node.
@@ -383,6 +399,9 @@ export function startStreams() {
     for (const stream of all) if (stream.abort) stream.tick();
   }, TICK_MS);
   onTokenChange(() => {
-    for (const stream of all) stream.wake?.();
+    for (const stream of all) {
+      if (stream.home) stream.renew();
+      else stream.wake?.();
+    }
   });
 }

@@ -95,6 +95,8 @@ describe("three nodes", () => {
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.setInputFiles("#embed-cover input", png);
+      assert.match(await page.inputValue("#embed-pass"), /^[a-z]{6}( [a-z]{6}){3}$/);
+      await page.fill("#embed-pass", "");
       await textIs(page, "#capacity-text", /of 95\.8 KiB/);
       await page.fill("#embed-pass", "correct horse");
       await textIs(page, "#capacity-text", /of 47\.2 KiB/);
@@ -286,9 +288,9 @@ describe("three nodes", () => {
       };
       await show(page, "trace");
       await leak(false);
-      await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
+      await textIs(page, ".traced .verdict", /^Has the watermark of the copy made for legal$/);
       assert.match(await page.innerText(".traced"), /check for forgeries was skipped\. Add the original before you accuse/);
-      assert.match(await page.textContent("#trace-outcome"), /less than 1 in.*cropped to 5\d %/s);
+      assert.match(await page.textContent("#trace-outcome"), /cropped to 5\d %/s);
       await textIs(page, ".traced .proves", /^This does not prove who leaked it: anybody with the copy, or even a small version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
@@ -312,7 +314,7 @@ describe("three nodes", () => {
       const rated = { ...jpeg, buffer: Buffer.concat([jpeg.buffer.subarray(0, 2), comment, jpeg.buffer.subarray(2)]) };
       await page.setInputFiles("#trace-original input", [white, { ...jpeg, name: "copy.jpg", buffer: copy }, rated]);
       await textIs(page, "#trace-warnings", /^Skipped white\.bmp: no copy was marked.*Skipped copy\.jpg: a marked copy/);
-      await textIs(page, ".traced", /This is the copy for legal.*Detectionwith the original/);
+      await textIs(page, ".traced", /copy made for legal.*Detectionwith the original/);
       assert.doesNotMatch(await page.textContent(".traced"), /check for forgeries/);
       const report = await download(page, "#trace-report");
       assert.equal(report.name, "leaked.report.html");
@@ -349,6 +351,7 @@ describe("three nodes", () => {
       await page.waitForSelector("#shown-difference");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       await show(page, "extract");
+      await page.fill("#extract-pass", await page.textContent("#embed-passphrase strong"));
       await page.setInputFiles("#extract-image input", await download.path());
       await page.click("#extract-form button[type=submit]");
       await page.waitForFunction(() => document.getElementById("extracted-image")?.naturalWidth === 333);
@@ -359,7 +362,7 @@ describe("three nodes", () => {
     const letters = await mkdtemp(path.join(cluster.dir, "letters-"));
     await writeFile(path.join(letters, "a.txt"), SECRET);
     execFileSync("tar", ["cf", `${letters}.tar`, "-C", letters, "a.txt"]);
-    const image = execFileSync(process.env.STEGCLUSTER, ["embed", `${letters}.tar`, "--out", "-"], { stdio: "pipe", maxBuffer: Infinity });
+    const image = execFileSync(process.env.STEGCLUSTER, ["embed", `${letters}.tar`, "--no-passphrase", "--out", "-"], { stdio: "pipe", maxBuffer: Infinity });
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", { name: "a.png", mimeType: "image/png", buffer: image });
@@ -470,7 +473,7 @@ describe("three nodes", () => {
   });
 
   test("no result outlives its input, and an error takes its place", async () => {
-    const stego = execFileSync(process.env.STEGCLUSTER, ["embed", "-", "--out", "-"], { input: SECRET, stdio: "pipe", maxBuffer: Infinity });
+    const stego = execFileSync(process.env.STEGCLUSTER, ["embed", "-", "--no-passphrase", "--out", "-"], { input: SECRET, stdio: "pipe", maxBuffer: Infinity });
     const choose = (zone, file) => (page) => page.setInputFiles(`#${zone} input`, file);
     const type = (field, value) => (page) => page.fill(`#${field}`, value);
     const forms = [
@@ -614,7 +617,7 @@ describe("three nodes", () => {
 
   test("faults need a confirmation and the token of the page's node, and a button ends them", async () => {
     await cluster.healthy("n1");
-    await withPage(cluster.url("n1"), {}, async (page) => {
+    await withPage(cluster.url("n1"), { hasToken: false }, async (page) => {
       await healthyLeader(page);
       await show(page, "load");
       // If the user cancels, nothing may happen.
@@ -1029,7 +1032,7 @@ test("a page that was opened before the invitations shows the next leader", asyn
   };
   serve(0, ["--init"]);
   await until("n1 to serve", async () => (await fetch(`http://127.0.0.1:${ports[0]}/readyz`)).ok);
-  await withPage(`http://127.0.0.1:${ports[0]}/#/cluster`, {}, async (page) => {
+  await withPage(`http://127.0.0.1:${ports[0]}/#/cluster`, { hasToken: false }, async (page) => {
     await textIs(page, "#banner", /^n1 is healthy/);
     for (const index of [1, 2]) {
       const line = execFileSync(process.env.STEGCLUSTER, ["members", "invite", `n${index + 1}`, `--servers=127.0.0.1:${ports[0]}`], { encoding: "utf8", stdio: "pipe" });
@@ -1086,11 +1089,12 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
     await page.setInputFiles("#embed-cover input", png);
     await page.click("#embed-form button[type=submit]");
-    await textIs(page, "#embed-outcome dl", /^Recordnone, because the node reaches too few other nodesCreated byn1/);
+    await textIs(page, "#embed-outcome dl", /^RecordnoneCreated byn1/);
     await textIs(page, "#embed-outcome", /made no record of this embed/);
     const image = await download(page, "#embed-download");
 
     await show(page, "extract");
+    await page.fill("#extract-pass", await page.textContent("#embed-passphrase strong"));
     await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
     await page.click("#extract-form button[type=submit]");
     await textIs(page, "#extracted-text", /größer als ein Satz/);
@@ -1382,7 +1386,7 @@ describe("batches and formats", () => {
     });
   });
 
-  const finding = (records, images, leads) => ({ records, images, leads });
+  const finding = (records, images, leads, headline) => ({ records, images, leads, headline });
 
   test("warnings are shown, also if the browser cannot show the original", async () => {
     const form = new FormData();
@@ -1430,16 +1434,16 @@ describe("batches and formats", () => {
     const forgery = { kind: "forgery", record: copy("dora"), message: "the watermark is in the wrong image" };
     const nothing = { sha256: "0".repeat(64), records: [], leads: [forgery], images: [], warnings: [] };
     const responses = [
-      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image], findings: [finding([0, 1], [0], [0])] },
+      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image], findings: [finding([0, 1], [0], [0], "has the watermark of the copy made for anna, marked again for <b>bob")] },
       { ...nothing, match: "forgery", findings: [finding([], [], [0])] },
     ];
     await withPage(cluster.url("n1"), { width: 400 }, async (page) => {
       await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: responses.shift() }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
-      await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
+      await textIs(page, ".traced .verdict", /^Has the watermark of the copy made for anna, marked again for <b>bob$/);
       await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
-      await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged.*the chance that one such forgery succeeds is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged.*the name is less certain\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
@@ -1467,6 +1471,7 @@ describe("batches and formats", () => {
     return { original_sha256: cover_sha256, title: mark.title, detection: "informed", view, similarity: 1, copies: 1, threshold: 6, confirmation_threshold: 3, scores };
   }
 
+  const ANNAS_COPY = "has the watermark of the copy made for anna";
   const NOT_FOUND = { match: "none", sha256: "0".repeat(64), records: [], leads: [], images: [], findings: [], warnings: [] };
 
   test("each image has its own card, and a lead stays with its image", async () => {
@@ -1476,7 +1481,7 @@ describe("batches and formats", () => {
       { kind: "unconfirmed", record: recordOf("c.jpg", "carl"), message: "too little matches" },
       { kind: "similar", record: bob, message: "nobody's fingerprint; add the original, or crop to the image" },
     ];
-    const findings = [finding([0], [1], []), finding([], [0], [1]), finding([], [], [0])];
+    const findings = [finding([0], [1], [], ANNAS_COPY), finding([], [0], [1]), finding([], [], [0])];
     await withPage(cluster.url("n1"), {}, async (page) => {
       await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads, findings } }));
       await show(page, "trace");
@@ -1484,7 +1489,7 @@ describe("batches and formats", () => {
       await textIs(page, "#trace-outcome h2", /^1 image traced, 2 other findings$/);
       assert.deepEqual(await texts(page, ".traced h3"), ["a.jpg", "b.jpg", "A watermark of c.jpg"]);
       const [first, second, third] = await page.locator(".traced").allInnerTexts();
-      assert.match(first, /This is the copy for\s+anna\s+Chance of a coincidence/);
+      assert.match(first, /Has the watermark of the copy made for anna\s/);
       assert.doesNotMatch(first, /proof|fingerprint/);
       assert.match(second, /no recipient’s watermark could be read.*add the original, or crop/s);
       assert.doesNotMatch(second, /bob/);
@@ -1518,7 +1523,7 @@ describe("batches and formats", () => {
       await page.route("**/api/v1/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
       await page.route("**/api/v1/trace*", (route) => {
         batches.push(originalsIn(route));
-        return route.fulfill({ json: batches.at(-1).includes("2.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [])] } : NOT_FOUND });
+        return route.fulfill({ json: batches.at(-1).includes("2.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [], ANNAS_COPY)] } : NOT_FOUND });
       });
       await page.route("**/api/v1/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
       await show(page, "trace");
@@ -1698,7 +1703,7 @@ test("a node with tokens requires one, and each token allows its role", async ()
   try {
     await until("the node to listen", async () => (await fetch(`${cluster.url("n1")}/healthz`)).ok);
     assert.equal((await fetch(`${cluster.url("n1")}/api/v1/status`)).status, 401);
-    await withPage(cluster.url("n1"), {}, async (page) => {
+    await withPage(cluster.url("n1"), { hasToken: false }, async (page) => {
       await textIs(page, "#token-why", /requires an access token/);
       await page.click("#token-cancel");
       await page.click("#enter-token");
@@ -1782,7 +1787,7 @@ describe("behind nginx", () => {
     for (const id of cluster.nodes.keys()) await cluster.healthy(id);
     const url = `http://steg.example.com:${port}/steg`;
     await withNginx(cluster, DOCUMENTED, port, () =>
-      withPage("about:blank", {}, async (page) => {
+      withPage("about:blank", { hasToken: false }, async (page) => {
         const urls = [];
         page.on("request", (request) => urls.push(request.url()));
         await page.goto(url);

@@ -62,12 +62,13 @@ after(async () => {
 });
 
 test("the guide's demonstration: embed on n1, kill it, continue, extract, and watch the replay", async () => {
-  await withPage(`${url("n1")}/#/embed`, {}, async (page) => {
+  await withPage(`${url("n1")}/#/embed`, { hasToken: false }, async (page) => {
     await healthyLeader(page);
     assert.match(await page.innerText("#embed-form"), /^The connection to 172\.20\.10\.2 is not encrypted/);
     await page.fill("#embed-text", "meet at noon");
     await page.click("#embed-form button[type=submit]");
     await page.waitForSelector("#shown-difference");
+    const passphrase = await page.textContent("#embed-passphrase strong");
 
     stegcluster("kill-leader");
     await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. If one more node fails, the cluster cannot store new records\.Continue on n2Continue on n3The connection to another machine is not encrypted\./);
@@ -85,6 +86,7 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
     await page.waitForURL(`${url("n2")}/#/extract`);
     await page.locator("#extract-form").getByText("not encrypted").waitFor();
     await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
+    await page.fill("#extract-pass", passphrase);
     await page.click("#extract-form button[type=submit]");
     await textIs(page, "#extracted-text", /^meet at noon$/);
 
@@ -98,7 +100,7 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
 
 test("a node that the page crashes comes back, even the page's own", async () => {
   const token = await readFile(path.join(dir, "n2/.local/share/stegcluster/node/admin.token"), "utf8");
-  await withPage(`http://127.0.0.1:8081/#token=${token.trim()}`, {}, async (page) => {
+  await withPage(`http://127.0.0.1:8081/#token=${token.trim()}`, { hasToken: false }, async (page) => {
     await healthyLeader(page);
     await press(page, "Crash n1");
     await textIs(page, "#banner", /n1 is down/);
@@ -114,7 +116,7 @@ test("a node that the page crashes comes back, even the page's own", async () =>
 });
 
 test("a visitor gets no form that would fail, but a link to the own node", async () => {
-  await withPage(url("n1"), {}, async (page) => {
+  await withPage(url("n1"), { hasToken: false }, async (page) => {
     await healthyLeader(page);
     assert.equal(await page.locator(".faults:visible").count(), 0);
     for (const view of ["records", "trace", "mark"]) {
@@ -125,6 +127,7 @@ test("a visitor gets no form that would fail, but a link to the own node", async
     await assertAccessible(page, "a visitor's page");
     await page.getByRole("link", { name: "Open the page of n2" }).click();
     await page.waitForURL("http://127.0.0.1:8081/#/mark");
+    await textIs(page, "#view-mark .if-needs-token", /stegcluster status/);
     await page.fill("#mark-names", "anna");
     await textIs(page, "#mark-list", /^1 recipient/);
     assert.doesNotMatch(await page.innerText("body"), /not encrypted/);

@@ -536,7 +536,7 @@ pub fn secret_replacement(nodes: &[NodeStatus]) -> Option<String> {
         format!(
             "the old secret still works (new secret: {}); those are fingerprints, not the \
              secrets. Below, FILE is the file with the old secret. First keep a copy of FILE, \
-             because your old backups need it. Copy the new secret to FILE.new on every node, and \
+             if your old backups need it. Copy the new secret to FILE.new on every node, and \
              wait until all nodes have the same fingerprint. Then, on each node, rename FILE.new \
              to FILE",
             groups.into_iter().map(describe).collect::<Vec<_>>().join("; ")

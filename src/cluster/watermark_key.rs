@@ -1,7 +1,7 @@
 //! The cluster's watermark key, and its encrypted form in backups.
 //!
-//! The key is stored in the ledger, so every member has it. Backups encrypt it with the cluster
-//! secret.
+//! The key is stored in the ledger, so every member has it. Backups seal it with a secret that
+//! the user keeps, or else with [`ClusterSecret::public`].
 
 use std::fmt;
 

@@ -11,8 +11,10 @@ use stegcluster_api::trace::{MatchKind, TraceResponse};
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method};
 
-use crate::support::{Client, Cluster, TIMEOUT};
+use crate::support::{Client, Cluster, TIMEOUT, write_private};
 use crate::watermarks::{expect_output, run};
+
+const SECRET: &str = "a-secret-that-the-user-keeps-elsewhere";
 
 /// Returns a copy with a changed digest, so that only its watermark identifies it.
 fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
@@ -72,12 +74,13 @@ fn rotation_reaches_every_node_and_old_copies_keep_their_recipient() {
 fn stale_backup_of_a_solo_node_restores_with_its_secret() {
     let (_dir, [file, secret]) = paths();
     let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
-    fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
+    write_private(secret.as_ref(), SECRET);
     let copy = mark(&cluster.nodes[0].client, "copy", "anna");
     cluster.caught_up(0);
     (1..3).for_each(|index| cluster.kill(index));
     cluster.wait_solo(0);
-    expect_output(&cluster, &["backup", "create", "--stale", "--out", &file], 0, "a stale read");
+    let create = ["backup", "create", "--stale", "--out", &file, "--cluster-secret-file", &secret];
+    expect_output(&cluster, &create, 0, "a stale read");
     drop(cluster);
 
     let cluster = Cluster::formed(1, &[]);
@@ -91,14 +94,40 @@ fn stale_backup_of_a_solo_node_restores_with_its_secret() {
         "as in the backup",
     );
     assert_eq!(recipient(&cluster.nodes[0].client, &copy).unwrap(), "anna");
-    // The file that an operator would keep is no longer the node's secret.
-    fs::copy(&secret, cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
-    expect_output(
-        &cluster,
-        &["backup", "create", "--force", "--out", &file],
-        1,
-        "put the file back",
-    );
+}
+
+#[test]
+fn backup_alone_is_enough_to_trace_and_lacks_the_secret_of_the_cluster() {
+    let (_dir, [file, _]) = paths();
+    let cluster = Cluster::formed(1, &[]);
+    let copy = mark(&cluster.nodes[0].client, "copy", "anna");
+    let own = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
+    let create = ["backup", "create", "--out", &file, "--cluster-secret-file", &own];
+    expect_output(&cluster, &create, 1, "would be lost with it");
+    expect_output(&cluster, &create[..4], 0, "whoever has it can forge copies");
+    let secret = fs::read_to_string(own).unwrap();
+    assert!(!fs::read_to_string(&file).unwrap().contains(secret.lines().next().unwrap()));
+    drop(cluster);
+
+    let verify = crate::support::command(&[]).args(["backup", "verify", &file]).output().unwrap();
+    assert!(String::from_utf8_lossy(&verify.stdout).contains("needs only this file"), "{verify:?}");
+    let cluster = Cluster::formed(1, &[]);
+    expect_output(&cluster, &["backup", "restore", &file], 0, "as in the backup");
+    assert_eq!(recipient(&cluster.nodes[0].client, &copy).unwrap(), "anna");
+}
+
+#[test]
+fn secret_file_of_the_nodes_seals_the_keys_only_while_it_has_their_secret() {
+    let (_dir, [file, secret]) = paths();
+    write_private(secret.as_ref(), SECRET);
+    let cluster = Cluster::formed(1, &[&format!("secret_file={secret}")]);
+    mark(&cluster.nodes[0].client, "copy", "anna");
+    let create = ["backup", "create", "--force", "--out", &file];
+    expect_output(&cluster, &create, 0, &format!("also keep {secret} on n1 (fingerprint"));
+    write_private(secret.as_ref(), SECRET.to_uppercase());
+    expect_output(&cluster, &create, 1, "Put the file back");
+    fs::remove_file(&secret).unwrap();
+    expect_output(&cluster, &create, 0, "the file is enough");
 }
 
 #[test]
@@ -172,13 +201,9 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let anna = mark(client, "order-1", "anna");
     let head = import(client, []).head.to_string();
     expect_output(&cluster, &["records", "forget", "--yes", "--for=anna"], 0, "recipients 1");
-    expect_output(
-        &cluster,
-        &["backup", "create", "--out", &file],
-        0,
-        "cluster.secret on n1 (fingerprint",
-    );
-    fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
+    write_private(secret.as_ref(), SECRET);
+    let create = ["backup", "create", "--out", &file, "--cluster-secret-file", &secret];
+    expect_output(&cluster, &create, 0, &format!("also keep {secret} (fingerprint"));
     drop(cluster);
 
     for (flag, value, code, expected) in [

@@ -191,16 +191,18 @@ fn invitations_work_with_a_secret_file_tokens_and_https() {
         machines.start_node("n3", &format!("{} {flags}", line.trim()));
         machines.wait_formed();
 
-        // Without n1, the backup must come from a joiner.
+        // Without n1, the backup must come from a joiner, whose secret is in its data directory.
         assert!(machines.stop_nodes("n1"));
         machines.wait(
             "n3",
             "stegcluster backup create --force --out backup",
             0,
-            &["cluster.secret on"],
+            &["the file is enough"],
         );
         machines.wait_logged(&["handing out a backup"]);
-        let verify = "stegcluster backup verify ../n3/backup --cluster-secret-file secret";
+        let sealed = "stegcluster backup create --out sealed --cluster-secret-file ../n1/secret";
+        machines.check("n3", sealed, 0, &["sealed with a secret"]);
+        let verify = "stegcluster backup verify ../n3/sealed --cluster-secret-file secret";
         machines.check("n1", verify, 0, &["decrypted"]);
     });
 }

@@ -38,7 +38,7 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
     expect_output(&cluster, &["status"], 5, "operate.md");
 
     let file = backup_file(&cluster);
-    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "sealed with a new secret");
+    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "the file is enough");
     (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();

@@ -81,9 +81,7 @@ fn backup_is_restored_in_a_new_cluster_and_a_name_is_erased() {
         form_cluster(machines);
         mark_and_leak(machines, "n1", "anna");
         machines.check("n1", &back_up, 0, &[]);
-        let keep = "mv ledger-*.jsonl ledger.jsonl
-                    cp .local/share/stegcluster/*/cluster.secret old.secret";
-        machines.check("n1", keep, 0, &[]);
+        machines.check("n1", "mv ledger-*.jsonl ledger.jsonl", 0, &[]);
 
         stop_cluster(machines);
         for machine in FOUNDERS {

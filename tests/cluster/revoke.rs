@@ -303,9 +303,11 @@ fn revoke(mode: Mode) {
         });
     }
 
-    // Only the old backup opens with the stolen secret.
     site.run(&["backup", "restore", &old_backup, "--cluster-secret-file", &old_secret]);
-    assert_eq!(verify(&[&new_backup, "--cluster-secret-file", &old_secret]).0, Some(1));
+    // Of the backups that need a secret, only the old one opens with the stolen secret.
+    if matches!(site.mode, Mode::SecretFileAndHttps) {
+        assert_eq!(verify(&[&new_backup, "--cluster-secret-file", &old_secret]).0, Some(1));
+    }
     let new_secret = site.secret_file(0).display().to_string();
     assert_eq!(verify(&[&new_backup, "--cluster-secret-file", &new_secret]).0, Some(0));
 

@@ -126,6 +126,12 @@ impl ClusterSecret {
         Err(CredentialError::unusable(file, cause))
     }
 
+    /// Returns the stand-in for a secret in a backup that needs none. Everybody knows it, so it
+    /// protects nothing, but all backups have one format.
+    pub fn public() -> Self {
+        Self(Arc::new(derive_key(b"this-backup-needs-no-secret-at-all", KEY_LABEL)))
+    }
+
     /// Reads the secret with this fingerprint from a [`SecretFile`].
     pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
         let matching = match SecretFile::read(file) {

@@ -4,16 +4,16 @@ use std::io;
 
 use bytes::Bytes;
 use stegcluster_api::admin::RestoreResponse;
-use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::BackupInput;
 use stegcluster_cluster::ledger::{Command, Outcome, RestoreStatus};
+use stegcluster_config::datadir::is_in_a_data_dir;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
 use tokio::sync::mpsc;
 
-use super::{Result, Service, ServiceError};
+use super::{NodeSettings, Result, Service, ServiceError};
 
 /// Number of export chunks (about 256 KiB each) to buffer before applying backpressure.
 const CHUNKS_MAX: usize = 4;
@@ -24,7 +24,7 @@ pub type ExportChunk = io::Result<Bytes>;
 impl Service {
     /// Streams a backup of this node's ledger and keys. A linearizable export first waits for the
     /// read barrier. Dropping the receiver cancels the export.
-    /// `offered` is the client's secret, for a node that has lost its own with its files.
+    /// The keys are sealed with `offered`, if the client has sent a secret.
     ///
     /// # Errors
     /// The read barrier failed, or the keys cannot be sealed. After a later failure, the stream
@@ -35,7 +35,10 @@ impl Service {
         offered: Option<ClusterSecret>,
     ) -> Result<mpsc::Receiver<ExportChunk>> {
         let ledger = self.ledger_view(consistency).await?;
-        let secret = self.backup_secret(offered).await?;
+        let secret = Some(match offered {
+            Some(secret) => secret,
+            None => self.backup_secret().await?,
+        });
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -55,37 +58,28 @@ impl Service {
         Ok(chunks)
     }
 
-    /// Returns the secret that seals the keys in a backup.
-    async fn backup_secret(&self, offered: Option<ClusterSecret>) -> Result<Option<ClusterSecret>> {
-        let condition = self.status().own_condition();
-        if offered.is_some() && condition == Some(NodeCondition::MissingFiles) {
-            // A generated secret is in the data directory, which is gone or will be replaced.
-            let file = self.deps().info.secret_file.clone();
-            let is_kept = self.deps().secret.is_configured()
-                && self.blocking(move || file.is_file()).await
-                && self.check_secret_file().await.is_ok();
-            if !is_kept {
-                return Ok(offered);
-            }
+    /// Returns the secret that seals the keys in a backup. That is the cluster's secret only if the
+    /// operator keeps it outside the data directory, whose loss the backup must outlive.
+    async fn backup_secret(&self) -> Result<ClusterSecret> {
+        let keyring = &self.deps().secret;
+        let has_keys = !self.watermark_keys().await?.is_empty();
+        if !keyring.is_configured() || !has_keys {
+            return Ok(ClusterSecret::public());
         }
-        if !self.watermark_keys().await?.is_empty() {
-            self.check_secret_file().await?;
-        }
-        Ok(self.deps().secret.secret())
-    }
-
-    /// Checks that the file that an operator would keep still has the secret in this node's memory.
-    async fn check_secret_file(&self) -> Result<()> {
-        let keyring = self.deps().secret.clone();
-        let file = self.deps().info.secret_file.clone();
+        let secret = keyring.secret().ok_or(ServiceError::NoSecret)?;
+        let NodeSettings { secret_file: file, data_dir, .. } = self.deps().info.clone();
         self.blocking(move || {
-            let fingerprint = keyring.secret().ok_or(ServiceError::NoSecret)?.fingerprint();
-            // An operator may pass the secret through a pipe or a temporary file.
-            if keyring.is_configured() && !file.is_file() {
-                return Ok(());
+            // Only the operator knows what has fed a pipe, such as a password manager.
+            let is_pipe = ["/dev/fd", "/dev/stdin", "/proc"].iter().any(|it| file.starts_with(it));
+            if file.starts_with(data_dir) || is_in_a_data_dir(&file) || !(is_pipe || file.exists())
+            {
+                Ok(ClusterSecret::public())
+            } else if is_pipe || !file.is_file() {
+                Ok(secret)
+            } else {
+                ClusterSecret::read_matching(&file, &secret.fingerprint())
+                    .map_err(|error| ServiceError::SecretFileChanged { cause: error.to_string() })
             }
-            let read = ClusterSecret::read_matching(&file, &fingerprint).map(drop);
-            read.map_err(|error| ServiceError::SecretFileChanged { cause: error.to_string() })
         })
         .await
     }

@@ -13,9 +13,10 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_api::problem::Code;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_config::datadir::is_in_a_data_dir;
 use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
-use stegcluster_platform::auth::{ClusterSecret, SecretText};
+use stegcluster_platform::auth::{ClusterSecret, SecretFile, SecretText};
 
 use super::verify;
 use crate::exit;
@@ -30,22 +31,19 @@ use crate::output::destination::Destination;
 /// stays online during the backup. Run this on the machine of a member. On another machine, it
 /// needs a token with the role admin, from the file of `serve --tokens`.
 ///
-/// The watermark keys in the backup are encrypted with the cluster's secret, so keep that secret
-/// too. It is the file cluster.secret in a node's data directory, unless you gave `serve` a
-/// --cluster-secret-file. The command also prints the backup's head, a hash of its content. Keep
-/// the head for `backup verify --head`.
+/// By default, the file is all that a restore needs, so whoever has it can forge copies. The
+/// watermark keys in it are encrypted only if you give this command or the nodes a
+/// --cluster-secret-file. A restore then needs that file too. The command also prints the backup's
+/// head, a hash of its content. Keep the head for `backup verify --head`.
 ///
 /// Exit code 0 means that the backup has all keys, and all records that the reachable nodes had
 /// confirmed as stored. If something is missing, the exit code is 1, and the rest is saved as
 /// FILE.incomplete.
 ///
 /// If a node's files were deleted while it runs, you can still back it up, because the node keeps
-/// them open. The command saves that node's own ledger, as --stale does. If the cluster's secret
-/// was among the deleted files, the command encrypts the keys with a new secret that is only for
-/// this backup, and saves that secret beside FILE.
+/// them open. The command saves that node's own ledger, as --stale does.
 ///
-/// With `--out -`, only the exit code and the messages show that a backup is incomplete. A new
-/// secret, if one is needed, is saved in the working directory.
+/// With `--out -`, only the exit code and the messages show that a backup is incomplete.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup create --out ledger.jsonl
@@ -63,6 +61,10 @@ pub struct CreateArgs {
     /// the voting nodes). That node may lack the newest records
     #[arg(long)]
     stale: bool,
+    /// Encrypt the watermark keys with the secret in this file, which you keep elsewhere.
+    /// `openssl rand -hex 32` makes a secret [default: the nodes' --cluster-secret-file, if any]
+    #[arg(long = "cluster-secret-file", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -79,16 +81,12 @@ struct CreatedBackup<'a> {
     /// The value for `backup verify --head`.
     head: String,
     watermark_keys: usize,
-    /// The fingerprint of the secret that seals the keys, if there are any.
+    /// The fingerprint of the secret that a restore needs, if it needs one.
     secret_fingerprint: Option<&'a str>,
-    /// The file of that secret, if it was created for this backup.
-    new_secret_file: Option<Cow<'a, str>>,
     /// What an incomplete backup lacks.
     problems: &'a [String],
 }
 
-/// If a backup on a pipe needs a new secret, the secret's file is named after this.
-const PIPED_NAME: &str = "backup";
 /// Timeout for the start of the backup stream.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -104,16 +102,18 @@ struct MemberState {
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);
-    let cluster = args.servers.cluster()?;
+    let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
+    let cluster = args.servers.ledger_cluster()?;
     let client = connect(sources(args, &cluster)?, ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let members = survey(&cluster, &client);
-    let is_out = |secret: &String| {
-        let secret = Path::new(secret).canonicalize().ok();
+    let is_out = |secret: &Path| {
+        let secret = secret.canonicalize().ok();
         let out = args.out.canonicalize().ok();
         out.is_some() && out == secret
     };
-    if members.iter().flat_map(|member| &member.secret_file).any(is_out) {
+    let secret_files = members.iter().flat_map(|member| &member.secret_file).map(Path::new);
+    if secret_files.chain(args.secret_file.as_deref()).any(is_out) {
         bail!("{} is the cluster's secret; choose another --out", args.out.escaped());
     }
     // Such a node has no quorum, and may have the only copy of the ledger.
@@ -125,13 +125,22 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
     let temporary = out.draft().with_context(context)?;
-    let new_secret = SecretText::generate();
-    let copied = download(args, &client, &without_files, &new_secret, temporary.file());
+    // Without the path of a file, this is the key itself, which fits into a header.
+    let secret_text = secret.as_ref().map(|secret| secret.to_text(Path::new("")));
+    let copied = download(args, &client, &without_files, secret_text.as_ref(), temporary.file());
     let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
     temporary.file().rewind().with_context(context)?;
     let mut reader = BufReader::new(temporary.file());
     let BackupSummary { header, defect } =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
+    if let Some((secret, used)) = secret.as_ref().zip(header.secret_fingerprint.as_ref())
+        && secret.fingerprint() != *used
+    {
+        bail!(
+            "the node at {} has not used --cluster-secret-file; upgrade it, or leave out that flag",
+            server.address()
+        );
+    }
     let has_quorum = cluster.best().is_some_and(|status| status.quorum);
     if args.stale && !has_quorum && header.state.head.records == 0 {
         bail!(
@@ -150,10 +159,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = if is_complete || out.is_stdout() {
         out
     } else {
-        Destination::open(&args.out.with_added_extension("incomplete"), true)?
+        incomplete_destination(&args.out, args.force)?
     };
-    let name = if out.is_stdout() { Path::new(PIPED_NAME) } else { out.path() };
-    let secret_file = save_secret(&new_secret, &header, name)?;
     out.publish(temporary).with_context(context)?;
     let created = CreatedBackup {
         complete: is_complete,
@@ -162,8 +169,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         bytes,
         head: verify::saved_head(&header).to_string(),
         watermark_keys: header.key_ids.len(),
-        secret_fingerprint: header.secret_fingerprint.as_deref(),
-        new_secret_file: secret_file.as_deref().map(Path::to_string_lossy),
+        secret_fingerprint: header.needed_secret(),
         problems: &problems,
     };
     output::emit_json(args.json, &created)?;
@@ -171,7 +177,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let head = verify::describe_head(&header);
     let out = out.describe();
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
-    print_secret(&header, source.first().copied(), secret_file.as_deref());
+    print_keys(&header, source.first().copied(), args.secret_file.as_deref());
     if (args.stale || without_files.contains(server)) && !others.is_empty() {
         output::eprint(
             "warning: this was a stale read; other nodes may have newer records or keys",
@@ -200,12 +206,12 @@ fn open_destination(path: &Path, force: bool) -> Result<Destination> {
 }
 
 /// Writes the ledger of the first server that sends one to `file`. Returns that server, and the
-/// number of bytes. The servers `without_files` send a stale copy, and may seal it with `secret`.
+/// number of bytes. The servers `without_files` send a stale copy.
 fn download<'a>(
     args: &CreateArgs,
     client: &'a Client,
     without_files: &[Server],
-    secret: &SecretText,
+    secret: Option<&SecretText>,
     mut file: &File,
 ) -> std::io::Result<Result<(&'a Server, u64), ClientError>> {
     // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
@@ -221,8 +227,7 @@ fn download<'a>(
     for server in servers {
         file.set_len(0)?;
         file.rewind()?;
-        let secret = without_files.contains(server).then_some(secret);
-        let is_stale = args.stale || secret.is_some();
+        let is_stale = args.stale || without_files.contains(server);
         let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
         let mut sink = Sink { file, error: None };
         let result = client.ledger(server, consistency, secret, &mut sink);
@@ -267,23 +272,25 @@ fn with_advice(error: ClientError) -> anyhow::Error {
     }
 }
 
-/// Returns where the secret of the backup `file` is, if [`run`] has created one for it.
-pub(super) fn own_secret_file(file: &Path, header: &BackupHeader) -> Option<PathBuf> {
-    let fingerprint = u32::from_str_radix(header.secret_fingerprint.as_ref()?, 16).ok()?;
-    Some(file.with_file_name(format!("backup-{fingerprint:08x}.secret")))
+/// Reads the secret of `--cluster-secret-file`.
+fn read_secret(file: &Path) -> Result<ClusterSecret> {
+    if is_in_a_data_dir(file) {
+        bail!(
+            "{} is in a data directory, and would be lost with it; copy it to a safe place, and \
+             name the copy",
+            file.escaped()
+        );
+    }
+    Ok(SecretFile::read(file).context("--cluster-secret-file")?.whole)
 }
 
-/// Saves `secret` beside the backup `file` if it seals that backup's keys, and returns its path.
-fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Result<Option<PathBuf>> {
-    let fingerprint =
-        ClusterSecret::from_bytes(secret.expose().as_bytes()).map(|it| it.fingerprint());
-    if header.secret_fingerprint != fingerprint {
-        return Ok(None);
-    }
-    let Some(path) = own_secret_file(file, header) else { return Ok(None) };
-    let file = Destination::open(&path, false)?.private();
-    file.write(format!("{}\n", secret.expose()).as_bytes())?;
-    Ok(Some(path))
+/// Opens `OUT.incomplete`. Without `force`, an earlier one stays, and the name gets a number.
+fn incomplete_destination(out: &Path, force: bool) -> Result<Destination> {
+    let numbered = (2_u32..).map(|number| format!("{number}.incomplete"));
+    let extensions = std::iter::once("incomplete".to_owned()).chain(numbered);
+    let mut paths = extensions.map(|extension| out.with_added_extension(extension));
+    let path = paths.find(|path| force || !path.exists()).expect("a directory is finite");
+    Destination::open(&path, force)
 }
 
 /// Returns the state of each member: from the member itself, or else as its peers last saw it.
@@ -310,7 +317,10 @@ fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
 /// Returns the servers that may send the ledger. A stale backup of a named node must not come from
 /// another one, which may lack its records.
 fn sources(args: &CreateArgs, cluster: &Cluster) -> Result<Servers> {
-    let all = cluster.admin_servers()?;
+    let all = match args.secret_file {
+        Some(_) => cluster.private_admin_servers()?,
+        None => cluster.admin_servers()?,
+    };
     let (Some(named), true) = (args.servers.named()?, args.stale) else { return Ok(all) };
     let is_named = |server: &&Server| named.iter().any(|it| it.address() == server.address());
     Ok(all.with_list(cluster.members().iter().filter(is_named).cloned()).unwrap_or(all))
@@ -329,24 +339,27 @@ fn missing_records(other: &NodeStatus, header: &BackupHeader) -> Option<String> 
     })
 }
 
-/// Says which secret to keep. `own_file` has the secret that was created for this backup, if any.
-fn print_secret(header: &BackupHeader, source: Option<&MemberState>, own_file: Option<&Path>) {
-    if let Some(file) = own_file {
-        let keys = counted(header.key_ids.len(), "watermark key");
-        let file = file.escaped();
-        output::print(&format!(
-            "{keys}, sealed with a new secret; keep {file} beside the backup\n"
-        ));
-    } else if let Some(fingerprint) = &header.secret_fingerprint {
-        let file =
-            source.and_then(|it| Some(format!("{} on {}", it.secret_file.as_ref()?, it.status.id)));
-        output::print(&format!(
-            "{}, sealed with the cluster's secret; also keep {} (fingerprint \
-             {fingerprint})\n",
-            counted(header.key_ids.len(), "watermark key"),
-            file.as_deref().unwrap_or("that secret"),
-        ));
+/// Says who can use the backup's keys. `given` is the file of `--cluster-secret-file`.
+fn print_keys(header: &BackupHeader, source: Option<&MemberState>, given: Option<&Path>) {
+    if header.key_ids.is_empty() {
+        return;
     }
+    let keys = counted(header.key_ids.len(), "watermark key");
+    let Some(fingerprint) = header.needed_secret() else {
+        return output::print(&format!(
+            "the file is enough to restore the records and {keys}, so whoever has it can forge \
+             copies\n"
+        ));
+    };
+    let of_node = || {
+        let source = source?;
+        Some(format!("{} on {}", source.secret_file.as_ref()?, source.status.id))
+    };
+    let file = given.map(Path::escaped).or_else(of_node);
+    output::print(&format!(
+        "{keys}, sealed with a secret; also keep {} (fingerprint {fingerprint})\n",
+        file.as_deref().unwrap_or("the cluster's secret"),
+    ));
 }
 
 #[cfg(test)]

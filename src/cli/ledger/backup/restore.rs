@@ -33,18 +33,16 @@ use crate::{interrupt, output};
   stegcluster backup verify ledger.jsonl
   stegcluster backup restore ledger.jsonl
   stegcluster backup restore ledger.jsonl \\
-      --cluster-secret-file old/cluster.secret")]
+      --cluster-secret-file kept/secret")]
 pub struct RestoreArgs {
     #[command(flatten)]
     servers: ServersArgs,
     /// The file that `backup create` wrote; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The secret of the cluster that made the backup, which decrypts the watermark keys
+    /// The secret that decrypts the watermark keys, if `backup verify` says that they need one
     ///
-    /// Give that cluster's cluster.secret, or the file that it had as
-    /// `serve --cluster-secret-file`. You do not need this flag if this cluster has the same
-    /// secret, or if `backup create` saved the secret beside the backup.
+    /// You do not need this flag if this cluster has the same secret.
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Restore as much as possible, even if the secret or a key is lost
@@ -78,7 +76,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let client = connect(args.servers.cluster()?.private_admin_servers()?, ATTEMPT_TIMEOUT);
+    let client = connect(args.servers.ledger_cluster()?.private_admin_servers()?, ATTEMPT_TIMEOUT);
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
@@ -118,15 +116,15 @@ fn open_seekable(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Sends the keys. Without `--cluster-secret-file`, leaves them sealed for the cluster to decrypt.
+/// Sends the keys. If their secret is not at hand, leaves them sealed for the cluster to decrypt.
 fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> Result<()> {
     let mut request = WatermarkKeysRequest::default();
-    let beside = super::create::own_secret_file(&args.file, header).filter(|file| file.is_file());
-    if let Some(file) = args.secret_file.as_ref().or(beside.as_ref()) {
-        request.plain = verify::open_keys(header, file)?.into_iter().map(String::from).collect();
-    } else {
-        request.sealed = header.watermark_keys.clone();
-        request.ids = header.key_ids.clone();
+    match verify::open_keys(header, &args.file, args.secret_file.as_deref())? {
+        Some(keys) => request.plain = keys.into_iter().map(String::from).collect(),
+        None => {
+            request.sealed = header.watermark_keys.clone();
+            request.ids = header.key_ids.clone();
+        }
     }
     client.restore_watermark_keys(&request)?;
     Ok(())

@@ -23,10 +23,10 @@ use crate::{files, output};
 ///
 /// A backup holds the ledger: the cluster's database, with a record of who got each marked copy.
 ///
-/// Works without a server. Without flags, this finds accidental damage. But somebody who changes
-/// the file on purpose can recompute all hashes in it. To detect that, add --head and
-/// --cluster-secret-file. The head is the hash that `backup create` has printed. To check an image,
-/// use `stegcluster trace`.
+/// Works without a server, and says what a restore will need. Without flags, this finds accidental
+/// damage. But somebody who changes the file on purpose can recompute all hashes in it. To detect
+/// that, add --head, and --cluster-secret-file if the keys need one. The head is the hash that
+/// `backup create` has printed. To check an image, use `stegcluster trace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl
@@ -56,8 +56,10 @@ struct Verification {
     records: u64,
     head: String,
     watermark_keys: usize,
-    /// True if the given secret has decrypted the keys.
+    /// True if the keys were read, with their secret if they need one.
     keys_decrypted: bool,
+    /// The fingerprint of the secret that a restore needs, if it needs one.
+    secret_fingerprint: Option<String>,
     /// The number of records that the given head covers.
     covered_records: Option<u64>,
     /// Says what was checked, and what was not.
@@ -96,17 +98,19 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let records = header.state.head.records;
     let mut lines =
         vec![format!("{}, unchanged; {}", counted(records, "record"), describe_head(&header))];
-    if let Some(fingerprint) = &header.secret_fingerprint {
-        lines.push(match &args.secret_file {
-            Some(file) => {
-                format!("{} decrypted", counted(open_keys(&header, file)?.len(), "watermark key"))
-            }
-            None => format!(
-                "not checked: that the watermark keys decrypt; add --cluster-secret-file with the secret \
-                 whose fingerprint is {fingerprint}"
-            ),
-        });
-    }
+    let keys = open_keys(&header, path, args.secret_file.as_deref())?;
+    let key_count = counted(header.key_ids.len(), "watermark key");
+    lines.push(match (header.needed_secret(), &keys) {
+        (None, _) => format!("a restore needs only this file, which has {key_count}"),
+        (Some(fingerprint), Some(_)) => format!(
+            "{key_count} decrypted; a restore also needs that secret, whose fingerprint is \
+             {fingerprint}"
+        ),
+        (Some(fingerprint), None) => format!(
+            "not checked: that the watermark keys decrypt; a restore also needs the secret whose \
+             fingerprint is {fingerprint}, so check it with --cluster-secret-file"
+        ),
+    });
     let mut covered_records = None;
     if let Some(expected) = &args.head {
         let LaterRecords { count, erased, .. } = later.with_context(|| {
@@ -127,13 +131,14 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
                 counted(erased.len(), "covered record")
             ));
         }
-        lines.extend(check_head_keys(expected, &header, args)?);
+        lines.extend(check_head_keys(expected, &header, keys.is_some())?);
     }
     Ok(Verification {
         records,
         head: saved_head(&header).to_string(),
         watermark_keys: header.key_ids.len(),
-        keys_decrypted: header.secret_fingerprint.is_some() && args.secret_file.is_some(),
+        keys_decrypted: keys.is_some_and(|keys| !keys.is_empty()),
+        secret_fingerprint: header.needed_secret().map(str::to_owned),
         covered_records,
         lines,
     })
@@ -144,7 +149,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
 fn check_head_keys(
     head: &SavedHead,
     header: &BackupHeader,
-    args: &VerifyArgs,
+    has_read_keys: bool,
 ) -> Result<Option<String>> {
     if let Some(key) = head.keys.iter().find(|key| !header.key_ids.contains(key)) {
         bail!(
@@ -155,7 +160,7 @@ fn check_head_keys(
     let line = if head.keys.is_empty() {
         "not covered: the watermark keys, so the file may lack newer ones; use the whole head that \
          `backup create` prints"
-    } else if args.secret_file.is_some() {
+    } else if has_read_keys {
         "the file has all watermark keys of the given head"
     } else {
         return Ok(None);
@@ -196,11 +201,30 @@ pub fn describe_head(header: &BackupHeader) -> String {
     }
 }
 
-/// Decrypts a backup's watermark keys.
-pub fn open_keys(header: &BackupHeader, secret_file: &Path) -> Result<Vec<WatermarkKey>> {
-    let Some(fingerprint) = &header.secret_fingerprint else { return Ok(Vec::new()) };
-    let secret = ClusterSecret::read_matching(secret_file, fingerprint)
-        .context("the watermark keys need the secret that the backup was made with")?;
-    WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret)
-        .context("the backup's watermark keys were changed: its secret does not decrypt them")
+/// Returns the watermark keys of the `backup` with this `header`, or `None` if they need a secret
+/// and there is no file with one.
+pub fn open_keys(
+    header: &BackupHeader,
+    backup: &Path,
+    secret_file: Option<&Path>,
+) -> Result<Option<Vec<WatermarkKey>>> {
+    let secret = match header.needed_secret() {
+        None => ClusterSecret::public(),
+        Some(fingerprint) => {
+            let beside = secret_beside(backup, fingerprint);
+            let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(None) };
+            ClusterSecret::read_matching(file, fingerprint)
+                .context("the watermark keys need the secret that the backup was made with")?
+        }
+    };
+    let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret);
+    keys.map(Some).context("the backup's watermark keys were changed: they do not decrypt")
+}
+
+/// Returns the file of the backup's own secret, if it has one. Up to version 0.7.0, `backup create`
+/// wrote one for a node that had lost its files.
+fn secret_beside(backup: &Path, fingerprint: &str) -> Option<PathBuf> {
+    let fingerprint = u32::from_str_radix(fingerprint, 16).ok()?;
+    let file = backup.with_file_name(format!("backup-{fingerprint:08x}.secret"));
+    file.is_file().then_some(file)
 }

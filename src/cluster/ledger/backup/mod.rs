@@ -17,6 +17,7 @@ pub use self::read::{BackupError, BackupSummary, read};
 pub use self::write::BackupInput;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
+use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::Digest;
 
 use super::chain::ChainHead;
@@ -32,7 +33,8 @@ pub struct BackupHeader {
     pub state: BackupState,
     /// The head of the committed records. The ledger's later backups contain this head.
     pub committed: ChainHead,
-    /// The fingerprint of the secret that sealed the keys. `None` if there are no keys.
+    /// The fingerprint of the secret that sealed the keys, which may be [`ClusterSecret::public`].
+    /// `None` if there are no keys.
     pub secret_fingerprint: Option<String>,
     /// The id of each of `watermark_keys`.
     pub key_ids: Vec<KeyId>,
@@ -51,6 +53,12 @@ pub struct BackupState {
 }
 
 impl BackupHeader {
+    /// Returns the fingerprint of the secret that a restore needs, or `None` if the file is enough.
+    pub fn needed_secret(&self) -> Option<&str> {
+        let public = ClusterSecret::public().fingerprint();
+        self.secret_fingerprint.as_deref().filter(|fingerprint| *fingerprint != public)
+    }
+
     fn digest(&self) -> Digest {
         let fields =
             (self.committed, &self.secret_fingerprint, &self.key_ids, &self.watermark_keys);

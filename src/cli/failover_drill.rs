@@ -53,9 +53,10 @@ const RESULTS: &str = "Result options";
 /// records. Ctrl-C stops the drill early, with a report.
 ///
 /// The drill fails if a record is lost, if a fault cannot be injected, if the cluster does not
-/// recover, or if 1 % or more of its requests fail. It then saves its evidence in the current
-/// directory. A slow election alone does not fail the drill, because its duration depends on the
-/// machine.
+/// recover, or if it does not serve the clients. Embeds, commits and reads are judged separately:
+/// none may go unserved for more than 15 seconds, and fewer than 1 % of the embeds and of the commits
+/// may fail. A drill that fails saves its evidence in the current directory. A slow election alone
+/// does not fail the drill, because its duration depends on the machine.
 ///
 /// Each fault hits the leader: crash (as SIGKILL), term (SIGTERM: transfers leadership and exits),
 /// freeze (SIGSTOP), isolate (drops peer traffic) or transfer (leadership transfer).
@@ -106,14 +107,14 @@ pub struct FailoverDrillArgs {
 
 /// Runs the drill and reports the result.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
-    let report_file = args.report.open()?;
-    let DrillSetup { mut target, interrupt, name_width } = args.setup()?;
+    let report_file = args.report.open(run_report::drill::TITLE)?;
+    let DrillSetup { mut target, interrupt, name_width, expects_outages } = args.setup()?;
     let print = |text: &str| {
         if !args.json {
             output::print(text)
         }
     };
-    let plan = DrillPlan { local: target.fleet.is_some(), ..args.plan() };
+    let plan = DrillPlan { local: target.fleet.is_some(), expects_outages, ..args.plan() };
     if plan.iterations > 1 {
         print("Between faults, the drill transfers leadership until every voter has led.\n");
     }
@@ -176,6 +177,8 @@ struct DrillSetup {
     interrupt: Interrupt,
     /// The length of the longest node name.
     name_width: usize,
+    /// See [`DrillPlan::expects_outages`].
+    expects_outages: bool,
 }
 
 impl FailoverDrillArgs {
@@ -217,7 +220,8 @@ impl FailoverDrillArgs {
             "cancelled; --yes skips the prompt, and --local 3 uses temporary nodes"
         );
         let name_width = status.nodes.iter().map(|node| node.id.as_str().len()).max().unwrap_or(0);
-        Ok(DrillSetup { target, interrupt: interrupt::take_over(), name_width })
+        let expects_outages = self.allow_outage && ready.status()?.can_lose == 0;
+        Ok(DrillSetup { target, interrupt: interrupt::take_over(), name_width, expects_outages })
     }
 
     fn temporary(&self, nodes: usize, reason: &str) -> anyhow::Result<DrillSetup> {
@@ -225,7 +229,12 @@ impl FailoverDrillArgs {
         self.print_target(&format!("{nodes} temporary nodes on this host ({reason})"));
         let interrupt = interrupt::take_over();
         let target = self.target.start_local(nodes, &interrupt)?;
-        Ok(DrillSetup { target, interrupt, name_width: format!("n{nodes}").len() })
+        Ok(DrillSetup {
+            target,
+            interrupt,
+            name_width: format!("n{nodes}").len(),
+            expects_outages: false,
+        })
     }
 
     fn plan(&self) -> DrillPlan {
@@ -294,7 +303,7 @@ impl FaultTable {
 fn render(report: &DrillReport, verbose: bool) -> String {
     let summary = &report.summary;
     let mut text = if verbose { details(report) } else { String::new() } + "\n";
-    for problem in summary.examples.iter().chain(&summary.unfinished) {
+    for problem in summary.examples.iter().chain(&summary.unfinished).chain(&summary.unserved) {
         text += &format!("! {problem}\n");
     }
     let verdict = match report.verdict {

@@ -96,6 +96,8 @@ struct FailoverReport {
     term: u64,
     #[serde(flatten)]
     measurement: Measurement,
+    /// The running nodes whose steps the timeline lacks.
+    missing_histories: Vec<String>,
     /// The shell command that starts the old leader again on its machine, if it stays down.
     start_command: Option<String>,
 }
@@ -168,9 +170,13 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         new_leader,
         term: failover.term,
         measurement: failover.measurement,
+        missing_histories: failover.missing_histories,
         start_command,
     };
     output::emit(args.json, &report, summary)?;
+    if let Some(warning) = drill::timeline::describe_missing(&report.missing_histories) {
+        output::eprint(&format!("warning: {warning}"));
+    }
     ensure!(
         !args.wait || recovery == Recovery::Complete,
         "{old} did not come back within {timeout_ms} ms; see its log"
@@ -182,7 +188,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
 fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
     let (server, _) =
         cluster.nodes.iter().find(|(_, status)| status.node.as_ref() == Some(name))?;
-    let client = connect(cluster.members(), STATUS_TIMEOUT);
+    let client = connect(cluster.as_own_user(cluster.members()), STATUS_TIMEOUT);
     let command = client.report(server, STATUS_TIMEOUT).ok()?.start_command?;
     match requoted(&command) {
         Some(command) if server.is_trusted() => Some(command),

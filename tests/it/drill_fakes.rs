@@ -48,6 +48,10 @@ enum Bug {
     NoWrites,
     /// Each election takes two terms.
     SplitVote,
+    /// No embed succeeds.
+    NoEmbeds,
+    /// One node does not send its history.
+    NoHistory,
 }
 
 /// Delay between a stop request and the fake node's restart.
@@ -134,6 +138,7 @@ impl FakeCluster {
         }
         match path.split('?').next().unwrap_or_default() {
             "/api/v1/status" => ok(json!(self.status(number, &state))),
+            "/cluster/history" if self.bug == Bug::NoHistory && number == 2 => busy,
             "/cluster/history" => ok(json!(self.history(number, &state))),
             "/admin/transfer-leader" => {
                 state.elect_next();
@@ -152,6 +157,7 @@ impl FakeCluster {
             }
             "/admin/faults/end" if self.bug == Bug::StaysIsolated => busy,
             "/admin/faults/end" => ok(json!({"node": name(number), "done": "restored"})),
+            "/api/v1/embed" if self.bug == Bug::NoEmbeds => missing,
             "/api/v1/embed" => {
                 let image = format!("image of {key}").into_bytes();
                 state.commit(key, number, Method::Lsb, &image);
@@ -303,6 +309,18 @@ fn correct_nodes_pass_the_drill() {
     let report = report(Bug::None);
     assert_eq!(report.verdict, Verdict::Passed, "{:#?}", report.summary);
     assert!(report.summary.linearizable && report.summary.acked > 50, "{:#?}", report.summary);
+}
+
+#[test]
+fn commits_do_not_make_up_for_embeds() {
+    let report = report(Bug::NoEmbeds);
+    assert_eq!(report.verdict, Verdict::RequestsFailed);
+    assert_eq!(report.summary.unserved, ["no embed was served"]);
+}
+
+#[test]
+fn timeline_names_the_node_whose_history_it_lacks() {
+    assert_eq!(report(Bug::NoHistory).iterations[0].missing_histories, [name(2)]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use stegcluster_api::failover::AlignedHistory;
+use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::transport::RawRequest;
@@ -37,18 +38,18 @@ impl HistoryCollector {
         &self.histories
     }
 
-    /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a
-    /// node that does not respond, and then returns false.
-    pub fn collect(&mut self, client: &Client, first_term: u64) -> bool {
+    /// Fetches the histories from `first_term` on, and forgets those that end before it. Returns the
+    /// nodes that have sent theirs.
+    pub fn collect(&mut self, client: &Client, first_term: u64) -> Vec<NodeName> {
         let responses = client.servers().map_concurrently(|it| self.fetch(client, it, first_term));
         let fetched: Vec<AlignedHistory> = responses.into_iter().flatten().collect();
         self.histories.retain(|AlignedHistory { history: old, .. }| {
             let is_replaced = fetched.iter().any(|new| new.history.is_same_process(old));
             !is_replaced && old.observations.iter().any(|it| it.term >= first_term)
         });
-        let is_complete = fetched.len() == client.servers().len();
+        let senders = fetched.iter().map(|it| it.history.node.clone()).collect();
         self.histories.extend(fetched);
-        is_complete
+        senders
     }
 
     fn fetch(&self, client: &Client, server: &Server, first_term: u64) -> Option<AlignedHistory> {

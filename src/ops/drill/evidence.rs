@@ -1,12 +1,13 @@
 //! Saves the evidence of a failed drill: the history, every node's ledger, the report, and the logs
 //! of temporary nodes.
 
-use std::io::{self, BufWriter, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
 use stegcluster_platform::clock;
+use stegcluster_platform::draft::{self, Existing, SHARED_MODE};
 
 use super::DrillRun;
 use crate::fleet::Fleet;
@@ -20,30 +21,34 @@ pub fn save(parent: &Path, run: &DrillRun, mut fleet: Option<&mut Fleet>) -> io:
     }
     let name = format!("stegcluster-drill-{}", clock::unix_ms());
     let dir = parent.join(name);
-    std::fs::create_dir_all(&dir)?;
+    draft::create_dir(&dir)?;
     write_jsonl(&dir.join("history.jsonl"), run.operations.iter())?;
     for (index, ledger) in run.ledgers.iter().enumerate() {
         let entries = ledger.entries.iter().map(|(id, digest)| json!({"id": id, "digest": digest}));
         write_jsonl(&dir.join(format!("ledger-{}.jsonl", index + 1)), entries)?;
     }
     let report = serde_json::to_vec_pretty(&run.report)?;
-    std::fs::write(dir.join("report.json"), report)?;
+    write(&dir.join("report.json"), &report)?;
     if let Some(fleet) = fleet {
         for index in 0..fleet.len() {
             let log = format!("{}.log", fleet.name(index));
-            std::fs::copy(fleet.dir().join(&log), dir.join(&log))?;
+            write(&dir.join(&log), &std::fs::read(fleet.dir().join(&log))?)?;
         }
         let nodes = format!("{}\n", fleet.dir().display());
-        std::fs::write(dir.join("nodes-dir.txt"), nodes)?;
+        write(&dir.join("nodes-dir.txt"), nodes.as_bytes())?;
     }
     Ok(dir)
 }
 
 fn write_jsonl<T: Serialize>(file: &Path, values: impl Iterator<Item = T>) -> io::Result<()> {
-    let mut out = BufWriter::new(std::fs::File::create(file)?);
+    let mut out = Vec::new();
     for value in values {
         serde_json::to_writer(&mut out, &value)?;
-        out.write_all(b"\n")?;
+        out.push(b'\n');
     }
-    out.flush()
+    write(file, &out)
+}
+
+fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    draft::write(file, SHARED_MODE, bytes, Existing::Keep)
 }

@@ -81,7 +81,11 @@ impl Drill<'_> {
             probe.during(&acks, || self.inject_and_follow(kind, &victim, &survivors, &acks))?;
 
         let counts = self.history.counts();
-        let timeline = self.await_timeline(victim.term, &acks, recovery);
+        let observed = status.nodes.iter().filter(|node| node.voter && node.healthy);
+        let mut unheard: Vec<NodeName> = observed.map(|node| node.id.clone()).collect();
+        // The old leader may still be down.
+        unheard.retain(|node| *node != victim.name || recovery == Recovery::Complete);
+        let timeline = self.await_timeline(victim.term, &acks, recovery, &mut unheard);
         // The fault began some time after its request.
         let delay_ms =
             timeline.as_ref().map_or(0.0, |it| it.origin_ms - self.collector.ms(requested));
@@ -92,6 +96,7 @@ impl Drill<'_> {
             new_leader: successor.as_ref().and_then(|it| Some(it.leader_id.as_ref()?.to_string())),
             term: successor.map_or(victim.term, |it| it.term),
             measurement: Measurement(timeline),
+            missing_histories: unheard.iter().map(NodeName::to_string).collect(),
             ok: counts.ok - counts_before.ok,
             failed: counts.failed - counts_before.failed,
             unknown: counts.unknown - counts_before.unknown,
@@ -255,15 +260,19 @@ impl Drill<'_> {
     }
 
     /// Fetches the nodes' histories until they show as much as the drill has seen, for a limited
-    /// time.
+    /// time. Removes each node from `unheard` once it has sent its history.
     fn await_timeline(
         &mut self,
         old_term: u64,
         acks: &Acks,
         recovery: Recovery,
+        unheard: &mut Vec<NodeName>,
     ) -> Option<Timeline> {
         let acks_ms: Vec<f64> = match recovery {
-            Recovery::NoLeader => return None,
+            Recovery::NoLeader => {
+                unheard.clear();
+                return None;
+            }
             // Unless writes have resumed, the pause has no end.
             Recovery::NoWrite => Vec::new(),
             Recovery::StillIsolated | Recovery::NoReturn | Recovery::Complete => {
@@ -272,11 +281,12 @@ impl Drill<'_> {
         };
         let mut timeline = None;
         poll_until(clock::now() + HISTORY_TIMEOUT, &self.interrupt.forced, || {
-            let has_all = self.collector.collect(&self.client, old_term);
+            let senders = self.collector.collect(&self.client, old_term);
+            unheard.retain(|node| !senders.contains(node));
             self.leaders.record_histories(self.collector.histories());
             timeline = Timeline::with_probe(old_term, self.collector.histories(), &acks_ms);
             let has_return = timeline.as_ref()?.times.caught_up_ms.is_some();
-            ((has_all && has_return) || recovery != Recovery::Complete).then_some(())
+            (unheard.is_empty() && (has_return || recovery != Recovery::Complete)).then_some(())
         });
         timeline
     }

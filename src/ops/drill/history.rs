@@ -24,8 +24,9 @@ const BUCKET: Duration = Duration::from_millis(100);
 const BUCKETS_MAX: usize = 1200;
 
 /// The kind of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, derive_more::Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum OpKind {
     /// Embed a secret in an image, and store its record.
     Embed,

@@ -1,6 +1,7 @@
 //! Runs the iterations of a drill. Each waits for a stable leader, and then `failover` injects one
 //! fault.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use stegcluster_api::admin::TransferRequest;
@@ -8,6 +9,7 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock;
 
+use super::faults::FaultKind;
 use super::history::History;
 use super::leaders::LeaderHistory;
 use super::plan::DrillPlan;
@@ -91,6 +93,8 @@ pub(super) struct Drill<'a> {
     pub leaders: LeaderHistory,
     /// Maximum number of elections that the faults injected so far may have caused.
     expected_elections: u64,
+    /// From each fault that was meant to cause an outage until its recovery.
+    pub allowed_outages: Vec<Range<Duration>>,
 }
 
 impl<'a> Drill<'a> {
@@ -109,6 +113,7 @@ impl<'a> Drill<'a> {
             history,
             leaders: LeaderHistory::default(),
             expected_elections: 0,
+            allowed_outages: Vec::new(),
         }
     }
 
@@ -161,7 +166,11 @@ impl<'a> Drill<'a> {
             let Some(status) = settled else {
                 return Ok(self.end_early(index, StuckCause::Unstable));
             };
+            let began = self.history.since_start(clock::now());
             let outcome = self.failover(kind, &status);
+            if self.plan.expects_outages && kind != FaultKind::Transfer {
+                self.allowed_outages.push(began..self.history.since_start(clock::now()));
+            }
             // A fault explains at most one election. Any further one has replaced a healthy leader.
             self.expected_elections += self.leaders.leaders_after(status.term).min(1);
             let IterationOutcome { report, recovery } = match outcome {

@@ -1,9 +1,10 @@
 //! A Jepsen-style fault drill: runs a workload, injects faults, and checks that no acknowledged
 //! record is lost or duplicated. It uses only the public API.
 //!
-//! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the
-//! checkers.
+//! See [`run`]. `iteration` drives the faults; `ledger_check`, `linearizability` and
+//! `availability` are the checkers.
 
+mod availability;
 pub mod evidence;
 mod failover;
 mod faults;
@@ -23,6 +24,7 @@ pub use iteration::{IterationOutcome, Recovery};
 pub use plan::DrillPlan;
 pub use report::DrillReport;
 
+use self::availability::Demand;
 use self::history::{History, Operation};
 use self::iteration::{Drill, DrillEnd};
 use self::report::{DrillConfig, DrillSummary};
@@ -89,8 +91,18 @@ pub fn run(
     let Baseline { first_term, nodes, round_trip_ms } = await_baseline(&drill)?;
 
     let mut iterations = Vec::new();
-    let end =
-        under_load(servers, plan, interrupt, &history, || drill.iterate(&mut iterations, hooks))?;
+    let now = || history.since_start(clock::now());
+    let mut load = now()..now();
+    let end = under_load(servers, plan, interrupt, &history, || {
+        let end = drill.iterate(&mut iterations, hooks);
+        load.end = now();
+        end
+    })?;
+    let demand = Demand {
+        load,
+        allowed_outages: drill.allowed_outages.clone(),
+        is_interrupted: interrupt.graceful.is_triggered(),
+    };
 
     (hooks.progress)("reading the ledger back from every node");
     let ledgers = match read_ledgers(&drill) {
@@ -108,6 +120,7 @@ pub fn run(
     };
     let summary = DrillSummary {
         round_trip_ms,
+        unserved: availability::check(&operations, plan, &demand),
         unfinished: describe_unfinished(&end, ledgers.as_ref().err()),
         ..summarise(&drill, first_term, &operations, records)
     };

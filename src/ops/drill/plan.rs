@@ -24,7 +24,7 @@ pub struct DrillPlan {
     pub pace_ms: u64,
     /// How long to wait for a stable leader before each fault.
     pub settle_timeout: Duration,
-    /// Time limit from the fault to the first acknowledged write.
+    /// Time limit from the fault to the first acknowledged write, and for any other outage.
     pub failover_timeout: Duration,
     /// Time limit from the end of the fault until the node is back and has caught up.
     pub rejoin_timeout: Duration,
@@ -36,6 +36,9 @@ pub struct DrillPlan {
     /// has a supervisor. `None`: it stays down.
     #[serde(skip)]
     pub downtime: Option<Duration>,
+    /// True if each fault is meant to cause an outage, because the cluster cannot lose a node.
+    #[serde(skip)]
+    pub expects_outages: bool,
     /// True if the nodes are temporary.
     pub local: bool,
 }
@@ -53,6 +56,7 @@ impl Default for DrillPlan {
             rejoin_timeout: Duration::from_secs(60),
             freeze: Duration::from_secs(4),
             downtime: Some(Duration::from_secs(1)),
+            expects_outages: false,
             local: false,
         }
     }

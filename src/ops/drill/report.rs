@@ -33,6 +33,9 @@ pub struct DrillSummary {
     pub counts: RequestCounts,
     /// The error with which most of the failed writes of the load have ended.
     pub commonest_failure: Option<String>,
+    /// A sentence for each kind of request that the cluster has not served: it never succeeded, it
+    /// failed too often, or it met an outage that was longer than a failover may take.
+    pub unserved: Vec<String>,
     /// Acknowledged records that were checked. 0 if the ledgers could not be read.
     pub acked: u64,
     /// Acknowledged records that are missing on at least one node.
@@ -126,7 +129,7 @@ pub enum Verdict {
     Passed,
     /// Ctrl-C ended the drill early.
     Interrupted,
-    /// See [`RequestCounts::has_too_many_failures`].
+    /// See [`DrillSummary::unserved`] and [`RequestCounts::has_too_many_failures`].
     RequestsFailed,
     /// A fault could not be injected, the cluster did not recover from one, or its records could not
     /// be checked.
@@ -142,7 +145,7 @@ impl Verdict {
             Self::Unsafe
         } else if summary.unfinished.is_some() {
             Self::Unfinished
-        } else if summary.counts.has_too_many_failures() {
+        } else if !summary.unserved.is_empty() || summary.counts.has_too_many_failures() {
             Self::RequestsFailed
         } else if summary.interrupted {
             Self::Interrupted

@@ -23,12 +23,23 @@ pub struct IterationReport {
     /// The timeline of the failover, if the nodes' histories have it.
     #[serde(flatten)]
     pub measurement: Measurement,
+    /// The running nodes that did not send their history in time. The timeline lacks their steps,
+    /// and maybe some of its times.
+    pub missing_histories: Vec<String>,
     /// The load's writes that succeeded during this fault and its recovery.
     pub ok: u64,
     /// Includes the writes of unknown outcome.
     pub failed: u64,
     /// The failed writes that may have taken effect.
     pub unknown: u64,
+}
+
+/// Returns a sentence on the `nodes` whose histories a timeline lacks, if there are any.
+pub fn describe_missing(nodes: &[String]) -> Option<String> {
+    let names = nodes.join(", ");
+    (!nodes.is_empty()).then(|| {
+        format!("the timeline is incomplete, because the history of {names} did not arrive in time")
+    })
 }
 
 /// Nearest-rank percentiles. `None` if there are no samples.

@@ -48,7 +48,8 @@ impl Workload<'_> {
     fn read(&self, server_index: usize) {
         let interval = if self.plan.clients > 0 { READ_INTERVAL } else { IDLE_READ_INTERVAL };
         while !self.stop.wait(interval) {
-            let Some(id) = self.history.recent() else { continue };
+            // Before the first write, the read of an unused id shows that the cluster serves.
+            let id = self.history.recent().unwrap_or_else(|| clock::uuid_v7().into());
             let invoked = self.history.since_start(clock::now());
             let result = match self.client.record_from(self.client.servers().nth(server_index), &id)
             {

@@ -16,8 +16,10 @@ pub const TEST_RUN: &str = "x-test-run";
 /// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
 /// level in an image response.
 pub const DURABILITY: &str = "x-durability";
-/// The request header with a secret for the keys in a backup. Only a node whose files are missing
-/// uses it, because the cluster's secret may be lost with them.
+/// The request header with a client's random number for one attempt of a request. `/healthz` says
+/// whether the node is working on the attempt with that number.
+pub const ATTEMPT: &str = "x-attempt";
+/// The request header with the secret that seals the keys in a backup.
 pub const BACKUP_SECRET: &str = "x-backup-secret";
 
 /// The code of the warning that a node in solo mode adds to each embed.

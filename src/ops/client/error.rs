@@ -64,6 +64,9 @@ pub enum TransportError {
     /// The server has shown no sign of life for this long, while it had the request.
     #[error("the node has been silent for {} s", .0.as_secs())]
     Silent(Duration),
+    /// The node runs, but says that it is not working on the request.
+    #[error("the node does not have the request, so a proxy or the network has lost it")]
+    Lost,
     #[error("{0}")]
     Other(String),
 }

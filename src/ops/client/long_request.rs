@@ -5,22 +5,24 @@
 //! has stopped.
 //!
 //! A probe says nothing about the request's own connection. So a response that has begun must
-//! make progress. Before that, the node may be waiting for memory or working on a job, and only a
-//! generous timeout ends the wait.
+//! make progress. Before that, the node may be waiting for memory or working on a job, so the client
+//! asks it whether it has the request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use stegcluster_api::limits::STALL_TIMEOUT;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::{dns, own_address};
 use ureq::Agent;
 
-use super::transport::{self, Progress, RawRequest, RawResponse};
-use super::{Client, ClientError, ClientResult, Server, TransportError};
+use super::transport::{self, Progress, RawRequest, RawResponse, Tracker};
+use super::{Client, ClientError, ClientResult, Server, Token, TransportError};
 
 /// The silence after which a user's image goes to another node. That may waste much work.
 pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
@@ -28,8 +30,14 @@ pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node is probed after this fraction of the silence that ends its requests.
 const PROBES_PER_SILENCE: u32 = 4;
-/// How long a node that responds to probes may take for an image. The node's own limits end a
-/// request sooner, so this matters only if a proxy or a NAT has lost the request.
+/// The client asks about a request that has shown no sign of life for this long.
+const ASK_AFTER: Duration = Duration::from_secs(5);
+/// A request is lost if its node has denied having it for this long. Until then, a proxy may still
+/// be receiving it, or may send the question to another node.
+pub(super) const LOST_AFTER: Duration = Duration::from_secs(25);
+/// The most requests about which one probe asks.
+const ASKED_MAX: usize = 100;
+/// How long a node that has a request may take for it. The node's own limits end it sooner.
 pub const WORK_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The connections of a client that waits for its nodes' work.
@@ -51,15 +59,25 @@ struct ServerWatch {
     in_flight: HashMap<ThreadId, InFlight>,
     /// The server's last sign of life, or the start of the wait for one.
     last_heard: Option<Instant>,
-    /// The silence after which the watcher last aborted the requests.
-    aborted_after: Duration,
+    /// Why the watcher has aborted each request, until its thread notices.
+    aborted: HashMap<ThreadId, TransportError>,
     has_watcher: bool,
 }
 
 struct InFlight {
     agent: Agent,
+    /// The random number by which the node knows this attempt.
+    attempt: u32,
+    /// When a part of the request was last sent, or when the node last said that it has it.
+    confirmed_at: Instant,
     /// When the last part of the response arrived. `None` until the response has begun.
     received_at: Option<Instant>,
+}
+
+/// The part of a node's response to `/healthz` that is about requests.
+#[derive(Deserialize)]
+struct KnownAttempts {
+    attempts: Vec<u32>,
 }
 
 impl ServerWatch {
@@ -67,22 +85,46 @@ impl ServerWatch {
     fn record(&mut self, progress: Progress) {
         let now = clock::now();
         self.last_heard = Some(now);
-        if let Progress::Received = progress
-            && let Some(request) = self.in_flight.get_mut(&thread::current().id())
-        {
-            request.received_at = Some(now);
+        let Some(request) = self.in_flight.get_mut(&thread::current().id()) else { return };
+        match progress {
+            Progress::Sent => request.confirmed_at = now,
+            Progress::Received => request.received_at = Some(now),
+        }
+    }
+
+    /// Closes the connections of the requests that `is_doomed` selects.
+    fn abort(&mut self, cause: &TransportError, is_doomed: impl Fn(&InFlight) -> bool) {
+        for (thread, request) in self.in_flight.extract_if(|_, request| is_doomed(request)) {
+            self.aborted.insert(thread, cause.clone());
+            request.agent.shutdown();
         }
     }
 
     /// Closes the connections whose response has stalled.
     fn abort_stalled(&mut self) {
         let has_stalled = |at: Instant| at.elapsed() >= STALL_TIMEOUT;
-        for (_, request) in
-            self.in_flight.extract_if(|_, it| it.received_at.is_some_and(has_stalled))
-        {
-            self.aborted_after = STALL_TIMEOUT;
-            request.agent.shutdown();
+        let cause = TransportError::Silent(STALL_TIMEOUT);
+        self.abort(&cause, |request| request.received_at.is_some_and(has_stalled));
+    }
+
+    /// Returns the attempts to ask the node about, the quietest first.
+    fn quiet_attempts(&self) -> Vec<u32> {
+        let waiting = self.in_flight.values().filter(|it| it.received_at.is_none());
+        let quiet = waiting.filter(|it| it.confirmed_at.elapsed() >= ASK_AFTER);
+        quiet.k_smallest_by_key(ASKED_MAX, |it| it.confirmed_at).map(|it| it.attempt).collect()
+    }
+
+    /// Notes that the node has only the `known` ones of the `asked` attempts, and closes the
+    /// connections of those that are lost.
+    fn abort_unknown(&mut self, asked: &[u32], known: &[u32]) {
+        for request in self.in_flight.values_mut().filter(|it| known.contains(&it.attempt)) {
+            request.confirmed_at = clock::now();
         }
+        self.abort(&TransportError::Lost, |request| {
+            asked.contains(&request.attempt)
+                && request.received_at.is_none()
+                && request.confirmed_at.elapsed() >= LOST_AFTER
+        });
     }
 
     fn silence(&self) -> Duration {
@@ -100,11 +142,8 @@ impl ServerWatch {
         if self.silence() < silence_max {
             return;
         }
-        self.aborted_after = self.silence();
-        let busy = self.in_flight.drain().map(|(_, request)| request.agent);
-        for agent in busy.chain(self.idle.drain(..)) {
-            agent.shutdown();
-        }
+        self.abort(&TransportError::Silent(self.silence()), |_| true);
+        self.idle.drain(..).for_each(|agent| agent.shutdown());
     }
 }
 
@@ -135,11 +174,12 @@ impl LongRequests {
         self: &Arc<Self>,
         client: &Client,
         index: usize,
-        token: Option<&super::Token>,
+        token: Option<&Token>,
         request: &RawRequest,
     ) -> ClientResult<RawResponse> {
         let server = client.servers.nth(index);
-        let agent = self.begin(client, index);
+        let attempt = rand::random();
+        let agent = self.begin(client, index, attempt);
         let on_progress = |progress| self.watches[index].lock().record(progress);
         let result = transport::send_tracked(
             &agent,
@@ -147,21 +187,21 @@ impl LongRequests {
             token,
             request,
             self.work_timeout,
-            &on_progress,
+            Some(Tracker { attempt, on_progress: &on_progress }),
         );
         let mut watch = self.watches[index].lock();
         if watch.in_flight.remove(&thread::current().id()).is_some() {
             watch.idle.push(agent);
             return result;
         }
-        let silence = watch.aborted_after;
+        let cause = watch.aborted.remove(&thread::current().id());
         result.map_err(|error| {
-            if !matches!(error, ClientError::NoResponse { .. }) {
+            let (ClientError::NoResponse { .. }, Some(cause)) = (&error, cause) else {
                 return error;
-            }
-            let cause = TransportError::Silent(silence);
+            };
+            let is_outage = matches!(cause, TransportError::Silent(time) if time >= SILENCE_MAX);
             let error = ClientError::NoResponse { server: server.to_string(), cause };
-            if silence >= SILENCE_MAX {
+            if is_outage {
                 client.outage.get_or_init(|| error.clone());
             }
             error
@@ -170,16 +210,20 @@ impl LongRequests {
 
     /// Returns the agent for this thread's request to the server at `index`, and has that server
     /// watched.
-    fn begin(self: &Arc<Self>, client: &Client, index: usize) -> Agent {
+    fn begin(self: &Arc<Self>, client: &Client, index: usize, attempt: u32) -> Agent {
         let idle = self.watches[index].lock().idle.pop();
         let agent = idle.unwrap_or_else(|| client.new_agent());
         let mut watch = self.watches[index].lock();
         if watch.in_flight.is_empty() {
             watch.last_heard = Some(clock::now());
         }
-        watch
-            .in_flight
-            .insert(thread::current().id(), InFlight { agent: agent.clone(), received_at: None });
+        let request = InFlight {
+            agent: agent.clone(),
+            attempt,
+            confirmed_at: clock::now(),
+            received_at: None,
+        };
+        watch.in_flight.insert(thread::current().id(), request);
         if !watch.has_watcher {
             let requests = Arc::clone(self);
             let client = client.clone();
@@ -202,6 +246,10 @@ impl LongRequests {
         let mut last_source = None;
         while !client.stop.wait(interval) && watch.lock().keep_watching() {
             watch.lock().abort_stalled();
+            // A silent node would only make the question wait.
+            if silence() < self.silence_before_retry {
+                self.abort_lost(client, index);
+            }
             if silence() < interval {
                 continue;
             }
@@ -218,6 +266,22 @@ impl LongRequests {
                     if has_other_node() { self.silence_before_retry } else { SILENCE_MAX };
                 watch.lock().abort_after(silence_max);
             }
+        }
+    }
+
+    /// Asks the server at `index` about the requests that have been quiet for long, and aborts
+    /// those that it does not have.
+    fn abort_lost(&self, client: &Client, index: usize) {
+        let asked = self.watches[index].lock().quiet_attempts();
+        if asked.is_empty() {
+            return;
+        }
+        let question = RawRequest::get(format!("/healthz?attempts={}", asked.iter().join(",")));
+        let timeout = self.silence_before_retry + client.servers.slack;
+        let url = client.servers.nth(index).url();
+        let response = transport::send(&self.prober, url, None, &question, timeout);
+        if let Ok(KnownAttempts { attempts }) = response.and_then(RawResponse::json) {
+            self.watches[index].lock().abort_unknown(&asked, &attempts);
         }
     }
 

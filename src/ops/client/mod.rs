@@ -368,8 +368,8 @@ impl Client {
     }
 
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. Once
-    /// the response has begun, only a pause of a minute is a timeout. A server whose files are
-    /// missing may seal the keys with `secret`.
+    /// the response has begun, only a pause of a minute is a timeout. The server seals the keys
+    /// with `secret`, if there is one.
     ///
     /// This is an admin request. It uses the node's admin token if `server` runs on this host.
     pub fn ledger(

@@ -8,6 +8,7 @@ use stegcluster_api::ident::NodeName;
 
 use stegcluster_api::limits::STALL_TIMEOUT;
 
+use super::long_request::LOST_AFTER;
 use super::*;
 
 /// How a [`MockServer`] handles a request.
@@ -282,6 +283,46 @@ fn stalled_response_is_abandoned_but_a_longer_wait_for_the_job_is_not() {
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(attempts(server_that(true)), 2));
         assert_eq!(attempts(server_that(false)), 1);
+    });
+}
+
+#[test]
+fn request_that_its_node_does_not_have_is_repeated() {
+    let server_that = |has_request: bool| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let answer = |stream: &mut TcpStream, body: &str| {
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}");
+            let _ = stream.shutdown(std::net::Shutdown::Both);
+        };
+        std::thread::spawn(move || {
+            let mut connections = listener.incoming().map(Result::unwrap);
+            let mut first = connections.next().unwrap();
+            read_request(&mut first);
+            let started = clock::now();
+            for mut stream in connections {
+                let request = read_request(&mut stream).unwrap_or_default();
+                let body = match request.split([' ', '=']).collect::<Vec<_>>()[..] {
+                    [_, "/healthz?attempts", asked, ..] => {
+                        format!(r#"{{"attempts":[{}]}}"#, if has_request { asked } else { "" })
+                    }
+                    _ => record_json(),
+                };
+                answer(&mut stream, &body);
+                if has_request && started.elapsed() > LOST_AFTER + SILENCE_BEFORE_RETRY {
+                    return answer(&mut first, &record_json());
+                }
+            }
+        });
+        server
+    };
+    let attempts = |server: Server| {
+        let client = client(&[&server]).waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY);
+        client.commit(&id()).unwrap().attempts
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(attempts(server_that(false)), 2));
+        assert_eq!(attempts(server_that(true)), 1);
     });
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use stegcluster_api::codec::DURABILITY;
+use stegcluster_api::codec::{ATTEMPT, DURABILITY};
 use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::dial::DialError;
@@ -66,8 +66,12 @@ impl RawRequest {
         &self,
         mut request: RequestBuilder<B>,
         token: Option<&Token>,
+        attempt: Option<u32>,
         timeout: Duration,
     ) -> RequestBuilder<B> {
+        if let Some(attempt) = attempt {
+            request = request.header(ATTEMPT, attempt);
+        }
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
@@ -128,7 +132,7 @@ pub fn send(
     request: &RawRequest,
     timeout: Duration,
 ) -> Result<RawResponse, ClientError> {
-    send_tracked(agent, server, token, request, timeout, &|_| {})
+    send_tracked(agent, server, token, request, timeout, None)
 }
 
 /// What has passed through the connection of a request.
@@ -140,26 +144,40 @@ pub enum Progress {
     Received,
 }
 
-/// Like [`send`], but calls `on_progress` whenever a part of the request or the response has
-/// passed.
+/// Follows one attempt of a request.
+#[derive(Clone, Copy)]
+pub struct Tracker<'a> {
+    /// The value of the header [`ATTEMPT`].
+    pub attempt: u32,
+    /// Called whenever a part of the request or the response has passed.
+    pub on_progress: &'a dyn Fn(Progress),
+}
+
+/// Like [`send`], with a `tracker`.
 pub fn send_tracked(
     agent: &Agent,
     server: &str,
     token: Option<&Token>,
     request: &RawRequest,
     timeout: Duration,
-    on_progress: &dyn Fn(Progress),
+    tracker: Option<Tracker<'_>>,
 ) -> Result<RawResponse, ClientError> {
     let url = format!("{server}{}", request.path);
+    let on_progress = match tracker {
+        Some(tracker) => tracker.on_progress,
+        None => &|_| {},
+    };
+    let attempt = tracker.map(|tracker| tracker.attempt);
     let result = match &request.body {
-        None => request.prepare(agent.get(url), token, timeout).call(),
+        None => request.prepare(agent.get(url), token, attempt, timeout).call(),
         // The kernel takes a small body even if the server has gone, so that is no progress.
         Some(body) if body.len() <= SMALL_BODY_BYTES_MAX => {
-            request.prepare(agent.post(url), token, timeout).send(&body[..])
+            request.prepare(agent.post(url), token, attempt, timeout).send(&body[..])
         }
         Some(body) => {
-            let post =
-                request.prepare(agent.post(url), token, timeout).header(CONTENT_LENGTH, body.len());
+            let post = request
+                .prepare(agent.post(url), token, attempt, timeout)
+                .header(CONTENT_LENGTH, body.len());
             let on_read = &|| on_progress(Progress::Sent);
             post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_read }))
         }

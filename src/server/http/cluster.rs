@@ -18,6 +18,18 @@ struct Liveness {
     status: &'static str,
     node: NodeName,
     version: &'static str,
+    /// Those of the given `attempts` on which this node is working.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts: Option<Vec<u32>>,
+}
+
+// Unknown parameters are ignored, because some probes add one to bypass caches.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct LivenessQuery {
+    /// Random numbers of 32 bits that you have sent in the header `X-Attempt` of your requests, separated by
+    /// commas. If a request gets no response, this shows whether it has reached the node.
+    attempts: Option<String>,
 }
 
 // Unknown parameters are ignored, because some probes add one to bypass caches.
@@ -120,15 +132,20 @@ pub async fn failover(service: Service) -> HttpResult {
 ///
 /// Responds with 503 only if the Raft runtime is stuck. A restart then helps.
 #[utoipa::path(
-    method(get, head), path = "/healthz", tag = "Health",
+    method(get, head), path = "/healthz", tag = "Health", params(LivenessQuery),
     responses((status = 200, description = "The check succeeded.", body = Liveness)),
 )]
-pub async fn healthz(service: Service) -> HttpResult {
+pub async fn healthz(
+    service: Service,
+    query: LivenessQuery,
+    connection: super::ClientService,
+) -> HttpResult {
     if service.is_stuck() {
         return Err(HttpError::Stuck);
     }
     let node = service.deps().node.clone();
-    Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
+    let attempts = query.attempts.map(|list| connection.context.attempts.among(&list));
+    Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION"), attempts }))
 }
 
 /// Checks that a write to this node reaches a quorum.

@@ -5,6 +5,7 @@
 
 mod admin;
 mod aliases;
+mod attempts;
 mod auth;
 mod body;
 mod cluster;
@@ -89,6 +90,7 @@ struct ServerState {
     exposure: Exposure,
     /// Counts the open streams of each client.
     streams: ConnLimiter,
+    attempts: attempts::Attempts,
 }
 
 type HttpResult<T = Response> = Result<T, HttpError>;
@@ -178,6 +180,7 @@ impl ClientService {
     /// Checks the request's origin and token, runs its route, and adds the CORS headers.
     async fn dispatch(&self, head: Parts, upload: Upload) -> Response {
         let _in_progress = InFlightGuard::new(&self.context.service);
+        let _attempt = self.context.attempts.enter(&head.headers);
         let reject = |error| self.context.finish(NO_ROUTE, Err(error), clock::now());
         let origin = match auth::check_origin(&self.context, &head) {
             Ok(origin) => origin,
@@ -245,7 +248,8 @@ pub fn make_service(
     exposure: Exposure,
 ) -> impl Fn(ConnInfo) -> ClientService {
     let streams = ConnLimiter::new(limits::STREAMS_MAX);
-    let state = ServerState { service, pause, access, exposure, streams };
+    let state =
+        ServerState { service, pause, access, exposure, streams, attempts: Default::default() };
     let context = Arc::new(state);
     move |ConnInfo { addr, local, disconnect, .. }| ClientService {
         context: context.clone(),

@@ -112,7 +112,14 @@ fn node_routes() -> Vec<Route> {
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
         route("program", path!("cluster" / "program").and(program)),
         route("status", path!("api" / "v1" / "status").and(even_if_paused()).then(cluster::status)),
-        route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
+        route(
+            "healthz",
+            path!("healthz")
+                .and(even_if_paused())
+                .and(query())
+                .and(connection())
+                .then(cluster::healthz),
+        ),
         route("readyz", path!("readyz").and(get()).and(query()).then(cluster::readyz)),
         route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
         route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),

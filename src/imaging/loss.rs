@@ -10,6 +10,9 @@ pub enum Loss {
     /// All frames or pages but the first.
     #[display("the file has several frames or pages, and only the first was used")]
     Frames,
+    /// The further views of one scene, such as the second image of a stereo pair.
+    #[display("the photo has several views, and only the first was used")]
+    Views,
     /// The CMYK inks, which became sRGB.
     #[display("the CMYK colours were converted to sRGB, and may look different")]
     Cmyk,
@@ -68,7 +71,7 @@ pub enum Loss {
 impl From<&Loss> for Warning {
     fn from(loss: &Loss) -> Self {
         let (code, remedy) = match loss {
-            Loss::Frames => ("frames_ignored", None),
+            Loss::Frames | Loss::Views => ("frames_ignored", None),
             Loss::Cmyk | Loss::WideGamut => ("converted_to_srgb", None),
             Loss::Hdr | Loss::GainMap => ("hdr_removed", None),
             Loss::Video => ("video_removed", None),

@@ -112,7 +112,8 @@ fn decode_for_detection(
         let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;
         return Ok((apply_orientation(luma, source.orientation()), partly_searched(error)));
     }
-    let frames = source.losses().into_iter().filter(|loss| *loss == Loss::Frames);
+    let frames =
+        source.losses().into_iter().filter(|loss| matches!(loss, Loss::Frames | Loss::Views));
     let warnings = frames.map(WatermarkWarning::Loss).collect();
     Ok((source.decode_upright()?, warnings))
 }

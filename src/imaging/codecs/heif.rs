@@ -30,7 +30,13 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     header.orientation = primary.view.exif_orientation();
     // Lossless encoders store RGB, because the conversion to YCbCr would round.
     header.is_lossy = primary.signal.is_none_or(|signal| signal.matrix != MATRIX_IDENTITY);
-    header.note(Loss::Frames, has_track(file) || heif.top_level_image_ids().len() > 1);
+    // A gain map's derived image is the same picture once more.
+    let is_picture =
+        |id: &ItemId| !heif.items.iter().any(|it| it.id == *id && it.item_type.0 == *b"tmap");
+    let has_more = heif.top_level_image_ids().into_iter().filter(is_picture).count() > 1;
+    let are_views = has_more && has_group_of_views(file);
+    header.note(Loss::Frames, has_track(file) || (has_more && !are_views));
+    header.note(Loss::Views, are_views);
     header.note(Loss::Hdr, primary.cicp.is_hdr());
     let is_apple_map = |property| auxiliary_type(property).ends_with("hdrgainmap");
     let has_iso_map = heif.items.iter().any(|item| item.item_type.0 == *b"tmap");
@@ -97,6 +103,21 @@ pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageEr
 /// Returns true if the file has an image sequence.
 fn has_track(file: &[u8]) -> bool {
     BoxIter::new(file).map_while(Result::ok).any(|part| part.header.box_type.0 == *b"moov")
+}
+
+/// Returns true if the file groups images as a stereo pair, as alternatives, or as a burst
+/// (ISO/IEC 23008-12, section 6.8).
+fn has_group_of_views(file: &[u8]) -> bool {
+    /// The version and the flags, which precede the boxes in `meta`.
+    const FULL_BOX_BYTES: usize = 4;
+    fn content<'a>(boxes: &'a [u8], kind: &[u8; 4]) -> Option<&'a [u8]> {
+        let mut parts = BoxIter::new(boxes).map_while(Result::ok);
+        parts.find(|part| part.header.box_type.0 == *kind).map(|part| part.content)
+    }
+    let groups = content(file, b"meta").and_then(|it| content(it.get(FULL_BOX_BYTES..)?, b"grpl"));
+    groups.is_some_and(|it| {
+        [b"ster", b"altr", b"brst"].iter().any(|kind| content(it, kind).is_some())
+    })
 }
 
 /// Everything that is needed to decode the primary image.

@@ -42,7 +42,7 @@ pub(crate) fn container_losses(file: &[u8]) -> Vec<Loss> {
             || (trailer.starts_with(b"\xff\xd8") && contains_any(file, &GAIN_MAPS[..2]));
         report(Loss::GainMap, has_gain_map);
         report(Loss::Video, contains_video(trailer));
-        report(Loss::Frames, !trailer.is_empty() && has_several_views(file));
+        report(Loss::Views, !trailer.is_empty() && has_several_views(file));
         report(Loss::DepthMap, contains_any(file, &DEPTH_MAPS));
     } else if file.starts_with(&SIGNATURE) {
         report(Loss::GainMap, stored_chunks(file).any(|chunk| chunk.kind == b"gdAT"));
@@ -54,7 +54,7 @@ pub(crate) fn container_losses(file: &[u8]) -> Vec<Loss> {
         let has_video = contains_any(file, &[b"MotionPhoto_Data"]);
         report(Loss::Video, has_video || find(b"mpvd").is_some());
         // An entity group with two images.
-        report(Loss::Frames, contains_any(meta, &[b"\0\0\0\x1cster"]));
+        report(Loss::Views, contains_any(meta, &[b"\0\0\0\x1cster"]));
         report(Loss::DepthMap, contains_any(meta, &DEPTH_MAPS));
     }
     report(Loss::C2pa, contains_any(file, &[C2PA_BOX, C2PA_LINK.as_bytes()]));

@@ -621,7 +621,7 @@ fn attachments_are_removed_and_reported() {
     let gain_map = jpeg(&xmp("xmlns:hdrgm='http://ns.adobe.com/hdr-gain-map/1.0/'", ""));
     for (file, loss) in [
         (mpf(&[], 0, &gain_map), Loss::GainMap),
-        (mpf(&[], 0x20002, &plain()), Loss::Frames),
+        (mpf(&[], 0x20002, &plain()), Loss::Views),
         ([&plain(), VIDEO].concat(), Loss::Video),
         (jpeg(&segment(0xeb, &[C2PA, &plain()])), Loss::C2pa),
         (jpeg(&xmp("xmlns:GDepth='urn:depth' GDepth:Data='AA'", "")), Loss::DepthMap),

@@ -468,6 +468,9 @@ fn open_raster(
     options: CopyOptions,
     warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Raster, WatermarkError> {
+    if source.losses().contains(&Loss::Frames) {
+        return Err(WatermarkError::SeveralFrames);
+    }
     let (metadata, losses) = source.metadata().filtered(OutputKind::MarkedCopy, options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
     warnings.extend(losses.unique().map(WatermarkWarning::Loss));

@@ -22,6 +22,12 @@ pub enum WatermarkError {
         /// The height in pixels, as the image is stored.
         height: usize,
     },
+    /// The file is an animation, or has several pages.
+    #[error(
+        "the file has several frames or pages, and a copy could have only the first; save each as an \
+         image of its own, and mark those"
+    )]
+    SeveralFrames,
     /// The check of the copy failed.
     #[error("the watermark cannot be read from the copy, so none was made; {improvement}")]
     Unreadable {
@@ -38,7 +44,7 @@ impl WatermarkError {
     pub fn remedy(&self) -> Option<Remedy> {
         match self {
             Self::Image(ImageError::Encoding { .. }) => Some(Remedy::UsePng),
-            Self::Image(_) | Self::TooSmall { .. } => None,
+            Self::Image(_) | Self::TooSmall { .. } | Self::SeveralFrames => None,
             Self::Unreadable { improvement } => improvement.remedy(),
             Self::TransparentJpeg => Some(Remedy::FillOrUseWebp),
         }

@@ -77,7 +77,8 @@ fn repeated_run_makes_only_the_missing_copies() {
     // This is what a run leaves if it is killed before it writes a recorded copy.
     office.expect(&format!("rm new/out/ida/a.png; {MARK}"), 0, "(1 copy, 0 weak)");
     let again = office.expect("cat new/out/manifest.csv", 0, "\nida,,ida/a.png,");
-    assert_eq!(again.lines().count(), 3);
+    // The new copy has a record of its own, so the row of the deleted one loses its file.
+    assert!(again.lines().count() == 4 && again.contains("\nida,,,"), "{again}");
     assert_eq!(again.lines().nth(1), manifest.lines().nth(1));
     assert_eq!(office.records(), 3);
 
@@ -138,6 +139,58 @@ fn namesake_in_another_mailing_gets_another_copy() {
     office.expect(&mark("max,b@y.org", "first"), 1, "address a@x.org, not b@y.org");
     office.expect(&mark(r"Max,a@x.org\nMax,b@y.org", "first"), 1, "would get its copies twice");
     assert_eq!(office.records(), 3);
+}
+
+#[test]
+fn manifest_keeps_the_rows_of_copies_that_were_sent_and_deleted() {
+    let office = Office::new();
+    office.expect(&format!(r"printf 'name,email\nanna,a@x.org\n' > list; {MARK}"), 0, "");
+    let sent = office.expect("cat new/out/manifest.csv; rm -r new/out/anna", 0, "a@x.org");
+    office.expect(&format!(r"printf 'name,email\nbob,b@x.org\n' > list; {MARK}"), 0, "");
+    assert!(office.expect("cat new/out/manifest.csv", 0, "b@x.org").starts_with(&sent));
+}
+
+#[test]
+fn two_runs_at_once_are_checked_in_turn() {
+    let office = Office::new();
+    let start = |address: &str| {
+        let list = format!(r"printf 'name,email\nMax,{address}\n'");
+        office.shell(&format!("{list} | $S mark kit --for-file - -o out")).spawn().unwrap()
+    };
+    let runs = ["a@x.org", "b@y.org"].map(start).map(|run| run.wait_with_output().unwrap());
+    assert_eq!(runs.iter().filter(|run| run.status.success()).count(), 1, "{runs:?}");
+    assert_eq!(office.expect("cat out/manifest.csv", 0, "Max").lines().count(), 2);
+    assert_eq!(office.records(), 1);
+}
+
+#[test]
+fn copy_that_cannot_be_whole_gets_no_record() {
+    let office = Office::new();
+    let testdata = concat!(env!("CARGO_MANIFEST_DIR"), "/src/imaging/codecs/testdata");
+    for format in ["gif", "png", "tif", "webp"] {
+        let mark = format!("$S mark '{testdata}/frames.{format}' --for ida --out out/");
+        office.expect(&mark, 1, "several frames or pages");
+    }
+    let long = "x".repeat(250);
+    office.expect(&format!("cp kit/a.png {long}.png; $S mark {long}.png --for ida"), 1, "too long");
+    office.expect("$S mark kit/a.png --for ida --out /proc/a.png", 1, "/proc/a.png");
+    let fifo = "mkdir -p new/out; mkfifo new/out/manifest.csv; echo ida > list";
+    office.expect(&format!("{fifo}; {MARK}"), 1, "manifest.csv");
+    assert_eq!(office.records(), 0);
+
+    // This is what a power cut has left of a run of version 0.7.0.
+    let empty = "cd new/out; rm manifest.csv; mkdir -p ida; touch manifest.csv ida/a.png; cd ../..";
+    office.expect(&format!("{empty}; {MARK}"), 0, "(1 copy, 0 weak)");
+}
+
+#[test]
+fn report_of_a_run_replaces_only_its_own_kind() {
+    let office = Office::new();
+    let bench = "$S bench --mode commit --clients 1 --reqs 1 --report r.html";
+    office.expect(&format!("echo thesis > r.html; {bench}"), 1, "--force");
+    office.expect("cat r.html", 0, "thesis");
+    office.expect(&format!("{bench} --force; {bench}"), 0, "");
+    office.expect("$S failover-drill --report r.html", 1, "--force");
 }
 
 /// Returns the text at the JSON `pointer` in each of the values in `output`.

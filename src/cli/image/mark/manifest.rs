@@ -1,18 +1,29 @@
 //! The CSV file that lists the copies in a directory, for a mail merge.
+//!
+//! A manifest never loses a row, because only it has the addresses. If a path gets another copy, the
+//! old row loses only its `file`, so that a mail merge cannot send the new copy to the old address.
+//!
+//! A run holds a lock from [`Manifest::open`] on. It writes the whole file at most three times, and
+//! otherwise appends to it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::{File, TryLockError};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
+use stegcluster_platform::rt::sleep_blocking;
 
 use crate::files::{self, EscapedPath as _};
 use crate::output::destination::Destination;
+use crate::{interrupt, output};
 
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const RECIPIENT_COLUMN: usize = 0;
 const EMAIL_COLUMN: usize = 1;
@@ -27,32 +38,58 @@ type Row = [String; HEADER.len()];
 /// The copies below one directory, of this run and of earlier ones.
 pub struct Manifest {
     dir: PathBuf,
-    /// By the copy's path, relative to `dir`.
-    rows: BTreeMap<String, Row>,
+    /// The oldest first.
+    rows: Vec<Row>,
+    /// The index of the row of each copy, by its path relative to `dir`. Also has the paths of
+    /// [`Self::withhold`], although their rows show none.
+    row_by_file: HashMap<String, usize>,
+    saved: Saved,
+    /// The directory, which is locked against other runs.
+    _lock: Option<File>,
+}
+
+/// How the file compares with the rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Saved {
+    /// This run has not written it, and knows that it has the first so many rows. It may have been
+    /// edited by hand, so nothing is appended to it.
+    Earlier(usize),
+    /// It has the first so many rows, so more can be appended.
+    Prefix(usize),
+    /// It has the first so many rows, but one of them has changed since.
+    Outdated(usize),
 }
 
 impl Manifest {
-    /// Reads the manifest in `dir`, if there is one, without the rows whose files are gone.
+    /// Waits for other runs in `dir`, and reads its manifest, if there is one.
     ///
     /// # Errors
     /// It cannot be read or written. It is never replaced then, because only its rows have the
     /// addresses.
     pub fn open(dir: &Path) -> Result<Self> {
-        let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new() };
-        manifest.load()?;
-        Destination::open(&manifest.path(), true)?;
-        Ok(manifest)
+        let path = dir.join(MANIFEST_NAME);
+        let lock = lock(dir)?;
+        // This refuses a pipe, which would block a reader.
+        Destination::open(&path, true)?;
+        let rows = read_rows(&path)?;
+        let files = rows.iter().map(|row| row[FILE_COLUMN].clone()).zip(0..);
+        Ok(Self {
+            dir: dir.to_owned(),
+            row_by_file: files.filter(|(file, _)| !file.is_empty()).collect(),
+            saved: Saved::Earlier(rows.len()),
+            rows,
+            _lock: lock,
+        })
     }
 
-    /// Adds the rows of the file whose copies exist.
-    fn load(&mut self) -> Result<()> {
-        for row in read_rows(&self.path())? {
-            let file = &row[FILE_COLUMN];
-            if self.rows.contains_key(file) || self.dir.join(file).exists() {
-                self.rows.insert(file.clone(), row);
-            }
+    /// Returns true if `dir` has a manifest of ours that lists one of `paths`.
+    pub fn lists_any<'a>(dir: &Path, paths: impl Iterator<Item = &'a Path>) -> bool {
+        let path = dir.join(MANIFEST_NAME);
+        if !path.is_file() {
+            return false;
         }
-        Ok(())
+        let paths: BTreeSet<String> = paths.map(|path| relative(dir, path)).collect();
+        read_rows(&path).is_ok_and(|rows| rows.iter().any(|row| paths.contains(&row[FILE_COLUMN])))
     }
 
     /// Returns true if it lists no copy.
@@ -64,15 +101,117 @@ impl Manifest {
         self.dir.join(MANIFEST_NAME)
     }
 
+    /// Takes `paths` out of the file before they get other copies, so that a killed run leaves no
+    /// row with the wrong copy. [`Self::finish`] puts back those that got none.
+    pub fn withhold<'a>(&mut self, paths: impl Iterator<Item = &'a Path>) -> Result<()> {
+        let listed = paths.filter_map(|path| self.row_by_file.get(&relative(&self.dir, path)));
+        let indexes = listed.copied().collect_vec();
+        if indexes.is_empty() {
+            return Ok(());
+        }
+        indexes.into_iter().for_each(|index| self.set_file(index, ""));
+        self.rewrite()
+    }
+
     /// Lists the copy at `path`, which begins with the manifest's directory.
     pub fn insert(&mut self, recipient: &ListedRecipient, path: &Path, record: &RecordId) {
-        let file = self.relative(path);
-        let earlier =
-            self.rows.get(&file).filter(|row| row[RECIPIENT_COLUMN] == recipient.name.as_str());
-        let known_email = || Some(earlier?[EMAIL_COLUMN].clone());
+        let file = relative(&self.dir, path);
+        let earlier = self.row_by_file.get(&file).map(|&index| (index, &self.rows[index]));
+        let namesake = earlier.filter(|(_, row)| row[RECIPIENT_COLUMN] == recipient.name.as_str());
+        let known_email = || Some(namesake?.1[EMAIL_COLUMN].clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
-        self.rows
-            .insert(file.clone(), [recipient.name.to_string(), email, file, record.to_string()]);
+        let row = [recipient.name.to_string(), email, file.clone(), record.to_string()];
+        match namesake {
+            Some((index, listed)) if listed[RECORD_COLUMN] == row[RECORD_COLUMN] => {
+                self.set_row(index, row);
+            }
+            Some(_) | None => {
+                self.unlist(&file);
+                self.row_by_file.insert(file, self.rows.len());
+                self.rows.push(row);
+            }
+        }
+    }
+
+    /// Takes `path` out of its row, unless that has `record`, which is that of the file now there.
+    pub fn unlist_if_swapped(&mut self, path: &Path, record: Option<&RecordId>) {
+        let file = relative(&self.dir, path);
+        let listed = self.row_by_file.get(&file).map(|&it| self.rows[it][RECORD_COLUMN].as_str());
+        if listed != record.map(RecordId::as_str) {
+            self.unlist(&file);
+        }
+    }
+
+    fn unlist(&mut self, file: &str) {
+        if let Some(index) = self.row_by_file.remove(file) {
+            self.set_file(index, "");
+        }
+    }
+
+    fn set_file(&mut self, index: usize, file: &str) {
+        let mut row = self.rows[index].clone();
+        file.clone_into(&mut row[FILE_COLUMN]);
+        self.set_row(index, row);
+    }
+
+    fn set_row(&mut self, index: usize, row: Row) {
+        if self.rows[index] == row {
+            return;
+        }
+        self.rows[index] = row;
+        self.saved = match self.saved {
+            Saved::Earlier(_) => Saved::Earlier(0),
+            Saved::Prefix(count) | Saved::Outdated(count) => Saved::Outdated(count),
+        };
+    }
+
+    /// Puts the new rows on the disk. Changes of other rows may wait for [`Self::finish`].
+    pub fn save(&mut self) -> Result<()> {
+        match self.saved {
+            Saved::Earlier(count) if count < self.rows.len() => self.rewrite(),
+            Saved::Prefix(count) if count < self.rows.len() => {
+                self.append(count)?;
+                self.saved = Saved::Prefix(self.rows.len());
+                Ok(())
+            }
+            Saved::Outdated(count) if count < self.rows.len() => {
+                self.append(count)?;
+                self.saved = Saved::Outdated(self.rows.len());
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Puts all changes on the disk, at the end of a run.
+    pub fn finish(&mut self) -> Result<()> {
+        for (file, index) in self.row_by_file.clone() {
+            self.set_file(index, &file);
+        }
+        if matches!(self.saved, Saved::Outdated(_)) { self.rewrite() } else { self.save() }
+    }
+
+    fn rewrite(&mut self) -> Result<()> {
+        write_rows(&self.path(), &self.rows)?;
+        self.saved = Saved::Prefix(self.rows.len());
+        Ok(())
+    }
+
+    /// Appends the rows from `first` on. A write that fails leaves no half row.
+    fn append(&self, first: usize) -> Result<()> {
+        let lines = to_csv(&self.rows[first..])?;
+        let append = || {
+            let mut file = File::options().append(true).open(self.path())?;
+            let old_bytes = file.metadata()?.len();
+            let written = file.write_all(&lines).and_then(|()| file.sync_data());
+            written.inspect_err(|_| drop(file.set_len(old_bytes)))
+        };
+        append().with_context(|| format!("cannot write {}", self.path().escaped()))
+    }
+
+    /// Returns true if the copy of `row` is still in the directory.
+    fn has_copy(&self, row: &Row) -> bool {
+        !row[FILE_COLUMN].is_empty() && self.dir.join(&row[FILE_COLUMN]).exists()
     }
 
     /// Checks that no recipient would inherit the copies of a namesake, or get a second set.
@@ -86,7 +225,9 @@ impl Manifest {
         let names: BTreeMap<String, &Recipient> =
             addressed().map(|(name, email)| (email.to_lowercase(), name)).collect();
         let path = self.path().escaped();
-        for [name, email, ..] in self.rows.values().filter(|row| !row[EMAIL_COLUMN].is_empty()) {
+        let rows =
+            self.rows.iter().filter(|row| !row[EMAIL_COLUMN].is_empty() && self.has_copy(row));
+        for [name, email, ..] in rows {
             match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
                 (Some(new), _) => ensure!(
                     new.eq_ignore_ascii_case(email),
@@ -106,51 +247,57 @@ impl Manifest {
         Ok(())
     }
 
-    /// Returns the listed names that are not among `recipients`.
+    /// Returns the names that are not among `recipients`, and whose copies are in the directory.
     pub fn other_names(&self, recipients: &[ListedRecipient]) -> Vec<&str> {
         let current: BTreeSet<&str> = recipients.iter().map(|it| it.name.as_str()).collect();
-        let names = self.rows.values().map(|row| row[RECIPIENT_COLUMN].as_str());
-        names.filter(|name| !current.contains(name)).unique().collect()
-    }
-
-    /// Removes the row of `path`, unless it has `record`, which is that of the file now there.
-    pub fn remove_if_swapped(&mut self, path: &Path, record: Option<&RecordId>) {
-        let file = self.relative(path);
-        let listed = self.rows.get(&file).map(|row| row[RECORD_COLUMN].as_str());
-        if listed != record.map(RecordId::as_str) {
-            self.rows.remove(&file);
-        }
-    }
-
-    fn relative(&self, path: &Path) -> String {
-        path.strip_prefix(&self.dir).unwrap_or(path).to_string_lossy().into_owned()
-    }
-
-    /// Calls `change`, and replaces the file atomically. Keeps the rows that another run has added
-    /// meanwhile.
-    pub fn update(&mut self, change: impl FnOnce(&mut Self)) -> Result<()> {
-        // Some network file systems have no locks. Only simultaneous runs need this one.
-        let lock = File::open(Path::new(".").join(&self.dir));
-        let _ = lock.as_ref().map(File::lock);
-        self.load()?;
-        change(self);
-        write_rows(&self.path(), self.rows.values())
+        let others = self.rows.iter().filter(|row| !current.contains(&*row[RECIPIENT_COLUMN]));
+        others
+            .filter(|row| self.has_copy(row))
+            .map(|row| &*row[RECIPIENT_COLUMN])
+            .unique()
+            .collect()
     }
 }
 
-fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Result<()> {
-    let mut writer = csv::Writer::from_writer(Vec::new());
-    writer.write_record(HEADER)?;
-    for row in rows {
-        writer.write_record(row.iter().map(|cell| as_text(cell)))?;
+fn relative(dir: &Path, path: &Path) -> String {
+    path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned()
+}
+
+/// Waits until no other run has locked `dir`. Returns `None` if its file system has no locks.
+fn lock(dir: &Path) -> Result<Option<File>> {
+    let Ok(handle) = File::open(Path::new(".").join(dir)) else { return Ok(None) };
+    let mut has_waited = false;
+    loop {
+        match handle.try_lock() {
+            Ok(()) => return Ok(Some(handle)),
+            Err(TryLockError::Error(_)) => return Ok(None),
+            Err(TryLockError::WouldBlock) => ensure!(!interrupt::is_raised(), interrupt::error()),
+        }
+        if !has_waited {
+            let manifest = dir.join(MANIFEST_NAME).escaped();
+            output::eprint(&format!("waiting for another `mark` that writes {manifest}"));
+            has_waited = true;
+        }
+        sleep_blocking(LOCK_POLL_INTERVAL);
     }
-    let file = writer.into_inner().with_context(|| format!("cannot write {}", path.escaped()))?;
+}
+
+fn write_rows(path: &Path, rows: &[Row]) -> Result<()> {
+    let file = [to_csv(&[HEADER.map(str::to_owned)])?, to_csv(rows)?].concat();
     Destination::open(path, true)?.private().write(&file)
 }
 
-/// Returns no rows if there is no file at `path`.
+fn to_csv(rows: &[Row]) -> Result<Vec<u8>> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for row in rows {
+        writer.write_record(row.iter().map(|cell| as_text(cell)))?;
+    }
+    Ok(writer.into_inner()?)
+}
+
+/// Returns no rows if the file at `path` is missing or empty.
 fn read_rows(path: &Path) -> Result<Vec<Row>> {
-    if !path.exists() {
+    if !path.exists() || files::is_empty(path) {
         return Ok(Vec::new());
     }
     parse(&files::read(path, u64::MAX)?).with_context(|| {
@@ -192,32 +339,62 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn rows_last_as_long_as_their_files_and_are_no_formulas() {
-        let dir = tempfile::tempdir().unwrap();
-        let list = RecipientList::parse(b"name,email\n\"=1,2\",a@x.org", &[]).unwrap();
-        let mut manifest = Manifest::open(dir.path()).unwrap();
-        for name in ["-kept", "gone"] {
-            manifest.insert(&list.recipients[0], &dir.path().join(name), &"r1".parse().unwrap());
-        }
-        manifest.update(|_| ()).unwrap();
-        std::fs::write(dir.path().join("-kept"), "").unwrap();
-        Manifest::open(dir.path()).unwrap().update(|_| ()).unwrap();
-        let expected = "recipient,email,file,record\n\"'=1,2\",a@x.org,'-kept,r1\n";
-        assert_eq!(std::fs::read_to_string(manifest.path()).unwrap(), expected);
+    /// Runs `work` on the manifest in `dir`, and returns the rows that the file has afterwards.
+    fn rows_after(dir: &Path, work: impl FnOnce(&mut Manifest)) -> String {
+        let mut manifest = Manifest::open(dir).unwrap();
+        work(&mut manifest);
+        let file = std::fs::read_to_string(manifest.path()).unwrap();
+        file.strip_prefix("recipient,email,file,record\n").unwrap().to_owned()
+    }
+
+    fn list(manifest: &mut Manifest, person: &str, file: &str, record: &str) {
+        let list = RecipientList::parse(format!("name,email\n{person}").as_bytes(), &[]).unwrap();
+        let path = manifest.dir.join(file);
+        manifest.insert(&list.recipients[0], &path, &record.parse().unwrap());
+        manifest.save().unwrap();
     }
 
     #[test]
-    fn simultaneous_runs_keep_each_others_rows() {
+    fn rows_outlast_their_files_and_are_no_formulas() {
         let dir = tempfile::tempdir().unwrap();
-        let list = RecipientList::parse(b"ida\ntom", &[]).unwrap();
-        let runs = [(); 2].map(|()| Manifest::open(dir.path()).unwrap());
-        for (mut manifest, to) in runs.into_iter().zip(&list.recipients) {
-            let path = dir.path().join(&to.directory);
-            std::fs::write(&path, "").unwrap();
-            manifest.update(|it| it.insert(to, &path, &"r1".parse().unwrap())).unwrap();
-        }
-        assert_eq!(Manifest::open(dir.path()).unwrap().rows.len(), 2);
+        rows_after(dir.path(), |it| list(it, "\"=1,2\",a@x.org", "-gone", "r1"));
+        let rows = rows_after(dir.path(), |it| {
+            list(it, "ida,i@x.org", "a", "r2");
+            list(it, "tom,", "b", "r3");
+        });
+        assert_eq!(rows, "\"'=1,2\",a@x.org,'-gone,r1\nida,i@x.org,a,r2\ntom,,b,r3\n");
+    }
+
+    #[test]
+    fn path_that_gets_another_copy_leaves_its_row_even_if_the_run_is_killed() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = ["a", "b"].map(|file| dir.path().join(file));
+        rows_after(dir.path(), |it| {
+            list(it, "ida,i@x.org", "a", "r1");
+            list(it, "tom,t@x.org", "b", "r2");
+        });
+        let rows = rows_after(dir.path(), |it| {
+            it.withhold(paths.iter().map(PathBuf::as_path)).unwrap();
+            let if_killed = std::fs::read_to_string(it.path()).unwrap();
+            assert!(if_killed.ends_with("ida,i@x.org,,r1\ntom,t@x.org,,r2\n"), "{if_killed}");
+            list(it, "ida,new@x.org", "a", "r3");
+            it.finish().unwrap();
+        });
+        assert_eq!(rows, "ida,i@x.org,,r1\ntom,t@x.org,b,r2\nida,new@x.org,a,r3\n");
+    }
+
+    #[test]
+    fn later_rows_are_appended() {
+        use std::os::unix::fs::MetadataExt as _;
+
+        let dir = tempfile::tempdir().unwrap();
+        rows_after(dir.path(), |it| {
+            list(it, "ida,", "a", "r1");
+            let first = File::open(it.path()).unwrap();
+            list(it, "ida,", "b", "r2");
+            it.finish().unwrap();
+            assert_eq!(first.metadata().unwrap().ino(), it.path().metadata().unwrap().ino());
+        });
     }
 
     #[test]
@@ -233,7 +410,7 @@ mod tests {
         let path = dir.path().join(MANIFEST_NAME);
         for cell in ["Tom;=1+2;", "a; +1", "a;\"=1", "a\n@b", "a\t-1", " =1", "'=1", "a,=1;\t=2"] {
             let row: Row = std::array::from_fn(|_| cell.to_owned());
-            write_rows(&path, [&row]).unwrap();
+            write_rows(&path, std::slice::from_ref(&row)).unwrap();
             for separator in *b",;\t" {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.delimiter(separator).flexible(true).from_path(&path).unwrap();
@@ -247,15 +424,15 @@ mod tests {
     }
 
     #[test]
-    fn row_is_removed_only_if_its_file_is_another_copy() {
+    fn row_loses_its_file_only_if_that_is_another_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let people = RecipientList::parse(b"ida", &[]).unwrap().recipients;
-        let path = dir.path().join("a.ida.png");
-        let mut manifest = Manifest::open(dir.path()).unwrap();
-        manifest.insert(&people[0], &path, &"r1".parse().unwrap());
-        manifest.remove_if_swapped(&path, Some(&"r1".parse().unwrap()));
-        assert!(!manifest.is_empty());
-        manifest.remove_if_swapped(&path, Some(&"r2".parse().unwrap()));
-        assert!(manifest.is_empty());
+        rows_after(dir.path(), |it| list(it, "ida,", "a", "r1"));
+        for (found, expected) in [("r1", "ida,,a,r1\n"), ("r2", "ida,,,r1\n")] {
+            let rows = rows_after(dir.path(), |it| {
+                it.unlist_if_swapped(&dir.path().join("a"), Some(&found.parse().unwrap()));
+                it.finish().unwrap();
+            });
+            assert_eq!(rows, expected);
+        }
     }
 }

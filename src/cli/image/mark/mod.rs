@@ -64,6 +64,8 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// copies have the names of the originals. There is one exception: with a single --for and no
 /// --out, the copies are saved beside the images, and are named like photo.press.jpg.
 ///
+/// An animation, or a file with several pages, is refused, because its copy would lack a part.
+///
 /// If `mark` makes directories for the recipients, or if you use --for-file, it also writes
 /// manifest.csv. That file lists each copy with its recipient, email address and record. Repeating
 /// a command makes only the missing copies. If two copies would get the same path, the command
@@ -243,9 +245,13 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     };
     let jobs = plan::plan(batch.take_images(), &delivery)?;
     let manifests = open_manifests(args, &delivery, &jobs)?;
-    let cluster = args.servers.cluster()?;
+    let cluster = args.servers.ledger_cluster()?;
     let client = watermark_client(cluster.watermark_servers()?);
     warn_of_old_nodes(&cluster, client.servers());
+    for (root, manifest) in &manifests {
+        let is_replaced = |path: &&Path| args.force || !path.exists() || files::is_empty(path);
+        manifest.lock().withhold(targets_in(root, &jobs).filter(is_replaced))?;
+    }
     let marker = Marker {
         args,
         client: &client,
@@ -258,8 +264,9 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let marked =
         batch.run(&client, jobs, |path, plan, messages| marker.mark(path, plan?, messages)).len();
     let counts = *marker.counts.lock();
+    remember(std::mem::take(&mut marker.originals.lock()));
+    marker.manifests.values().try_for_each(|manifest| manifest.lock().finish())?;
     marker.print_notes(counts);
-    remember(marker.originals.into_inner());
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
@@ -314,26 +321,38 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> Result<L
     Ok(if batch.is_several() && is_delivery { Layout::ByRecipient } else { Layout::Flat })
 }
 
-/// Opens the manifest of each directory that gets copies, if this run has manifests.
+/// Opens the manifest of each directory that gets copies, if this run needs one there.
 fn open_manifests(
     args: &MarkArgs,
     delivery: &Delivery,
     jobs: &[Job<Result<ImagePlan>>],
 ) -> Result<BTreeMap<PathBuf, Mutex<Manifest>>> {
-    let has_manifests = match delivery.layout {
-        Layout::Flat => args.for_file.is_some(),
+    let needs_manifest = |root: &&PathBuf| match delivery.layout {
+        // A manifest of an earlier run must not list a path that gets another copy.
+        Layout::Flat => {
+            args.for_file.is_some() || Manifest::lists_any(root, targets_in(root, jobs))
+        }
         Layout::ByRecipient => true,
         Layout::Stdout => false,
     };
+    let roots = jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.root).unique();
     let mut manifests = BTreeMap::new();
-    if has_manifests {
-        for root in jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.root).unique() {
-            let manifest = Manifest::open(root)?;
-            manifest.check_addresses(delivery.recipients)?;
-            manifests.insert(root.clone(), Mutex::new(manifest));
-        }
+    // All runs take their locks in the same order, so none waits for another in a cycle.
+    for root in roots.filter(needs_manifest).sorted_by_key(|root| plan::resolved(root)) {
+        let manifest = Manifest::open(root)?;
+        manifest.check_addresses(delivery.recipients)?;
+        manifests.insert(root.clone(), Mutex::new(manifest));
     }
     Ok(manifests)
+}
+
+/// Returns the paths of the copies that belong into the manifest of `root`.
+fn targets_in<'a>(
+    root: &'a Path,
+    jobs: &'a [Job<Result<ImagePlan>>],
+) -> impl Iterator<Item = &'a Path> {
+    let plans = jobs.iter().flat_map(|job| &job.input).filter(move |plan| plan.root == root);
+    plans.flat_map(|plan| &plan.targets).map(|target| target.path.as_path())
 }
 
 impl Marker<'_> {
@@ -364,7 +383,9 @@ impl Marker<'_> {
         if let Some(manifest) = self.manifests.get(&root)
             && !outcomes.is_empty()
         {
-            manifest.lock().update(|manifest| self.list_copies(manifest, &targets, &outcomes))?;
+            let mut manifest = manifest.lock();
+            self.list_copies(&mut manifest, &targets, &outcomes);
+            manifest.save()?;
         }
         let mut errors = itertools::izip!(self.delivery.recipients, &targets, &outcomes)
             .filter_map(|(to, target, outcome)| outcome.problem(&target.path, &to.name))
@@ -404,16 +425,20 @@ impl Marker<'_> {
             CopyAction::Keep(view) => Ok(CopyOutcome::Kept(view)),
             CopyAction::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
             // Check first that the file can be written, or the ledger would record a useless copy.
-            CopyAction::Write => match Destination::open(&target.path, force) {
-                Ok(destination) => self.write_copy(source, to, target, &destination),
-                Err(error) => Ok(CopyOutcome::Unwritable(error)),
-            },
+            CopyAction::Write => {
+                let opened =
+                    Destination::open(&target.path, force || files::is_empty(&target.path));
+                match opened.and_then(|destination| destination.prepare().map(|()| destination)) {
+                    Ok(destination) => self.write_copy(source, to, target, &destination),
+                    Err(error) => Ok(CopyOutcome::Unwritable(error)),
+                }
+            }
         }
     }
 
     /// Reads the file at `target`, and looks it up in the ledger.
     fn inspect(&self, source: &Source, target: &CopyPath) -> Result<Existing> {
-        if is_stdio(&target.path) || !target.path.is_file() {
+        if is_stdio(&target.path) || !target.path.is_file() || files::is_empty(&target.path) {
             return Ok(Existing::Nothing);
         }
         let sha256 = Digest::sha256(&read(&target.path, DECODE_BYTES_MAX)?);
@@ -494,9 +519,9 @@ impl Marker<'_> {
                 // A mail merge must send neither somebody else's copy nor the original.
                 CopyOutcome::Blocked(conflict) => match conflict {
                     Conflict::WrongCopy { record, .. } => {
-                        manifest.remove_if_swapped(path, Some(record))
+                        manifest.unlist_if_swapped(path, Some(record))
                     }
-                    Conflict::Original => manifest.remove_if_swapped(path, None),
+                    Conflict::Original => manifest.unlist_if_swapped(path, None),
                     Conflict::Input | Conflict::Unknown => {}
                 },
                 CopyOutcome::Unwritable(_) => {}

@@ -86,7 +86,7 @@ fn input_root(image: &BatchImage) -> &Path {
 }
 
 /// Returns the same path for each spelling of one that exists.
-fn resolved(path: &Path) -> PathBuf {
+pub fn resolved(path: &Path) -> PathBuf {
     Path::new(".").join(path).canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 

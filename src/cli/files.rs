@@ -93,6 +93,11 @@ pub fn is_image(path: &Path) -> bool {
         || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
 }
 
+/// Returns true if `path` is a regular file without content, such as one that a power cut has left.
+pub fn is_empty(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|file| file.is_file() && file.len() == 0)
+}
+
 /// Returns the entries of `dir`, sorted by name.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
     let paths = dir.read_dir().and_then(|entries| entries.map(|it| Ok(it?.path())).collect());

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Seek as _};
+use std::io::{self, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -88,6 +88,18 @@ impl Draft {
         &self.file
     }
 
+    /// Checks that the file system accepts the name `path`, which is in the draft's directory.
+    pub fn check_name(&self, path: &Path) -> io::Result<()> {
+        match path.symlink_metadata() {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            // File systems from Windows forbid some characters, and say so only for a new file.
+            Err(_) if self.hidden.is_some() => {
+                File::create_new(path).and_then(|_| fs::remove_file(path))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Gives the draft the name `path`, which is in its directory. On success, the content and the
     /// name are on the disk.
     pub fn publish(self, path: &Path, existing: Existing) -> io::Result<()> {
@@ -115,6 +127,13 @@ impl Draft {
         hidden.keep()?;
         sync_dir(dir)
     }
+}
+
+/// Publishes `bytes` as the file `path`, with this `mode`. Blocks on the disk.
+pub fn write(path: &Path, mode: u32, bytes: &[u8], existing: Existing) -> io::Result<()> {
+    let draft = Draft::beside(path, mode)?;
+    draft.file().write_all(bytes)?;
+    draft.publish(path, existing)
 }
 
 /// Returns the directory that contains `path`.
@@ -216,7 +235,6 @@ fn remove_abandoned(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
     use std::os::unix::fs::MetadataExt as _;
 
     use super::*;

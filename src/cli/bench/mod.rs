@@ -132,7 +132,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 
 /// Runs the benchmark and prints its report.
 pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
-    let report_file = args.report.open()?;
+    let report_file = args.report.open(run_report::bench::TITLE)?;
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;

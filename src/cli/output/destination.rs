@@ -185,7 +185,7 @@ impl Destination {
             self.check_not_terminal()?;
         }
         let write = || match self.stdout() {
-            Some(mut stdout) => stdout.write_all(bytes),
+            Some(mut stdout) => stdout.write_all(bytes).and_then(|()| sync_if_file(stdout)),
             None => {
                 let draft = self.draft()?;
                 draft.file().write_all(bytes)?;
@@ -193,6 +193,16 @@ impl Destination {
             }
         };
         write().with_context(|| format!("cannot write {}", self.path.escaped()))
+    }
+
+    /// Creates the file's directory, and checks all that can be known without its content. Call
+    /// this before work that cannot be undone.
+    pub fn prepare(&self) -> Result<()> {
+        if self.is_stdout() {
+            return Ok(());
+        }
+        let checked = self.draft().and_then(|draft| draft.check_name(&self.path));
+        checked.with_context(|| format!("cannot write {}", self.path.escaped()))
     }
 
     /// Creates a temporary file, in which a command can build a large result and check it.
@@ -214,10 +224,16 @@ impl Destination {
             Kind::NewFile { force: false } => draft.publish(&self.path, Existing::Keep),
             Kind::Stdout(stream) => {
                 draft.file().rewind()?;
-                io::copy(&mut draft.file(), &mut &*stream).map(drop)
+                io::copy(&mut draft.file(), &mut &*stream)?;
+                sync_if_file(stream)
             }
         }
     }
+}
+
+/// Syncs standard output if it is redirected to a file.
+fn sync_if_file(stream: &File) -> io::Result<()> {
+    if stream.metadata()?.is_file() { stream.sync_all() } else { Ok(()) }
 }
 
 /// Checks that a new file may take the place of whatever has the name `path`.
@@ -225,7 +241,13 @@ fn check_replaceable(path: &Path, force: bool) -> Result<()> {
     let name = path.escaped();
     let is_directory = path.is_dir() || path.as_os_str().as_bytes().ends_with(b"/");
     ensure!(!is_directory, "{name} is a directory; name a file in it");
-    let Ok(existing) = path.symlink_metadata() else { return Ok(()) };
+    let existing = match path.symlink_metadata() {
+        Ok(existing) => existing,
+        Err(error) if error.kind() == io::ErrorKind::InvalidFilename => {
+            anyhow::bail!("cannot write {name}: the name is too long; choose a shorter one")
+        }
+        Err(_) => return Ok(()),
+    };
     // Following a link would let whoever made it choose the file that is overwritten.
     ensure!(
         existing.is_file(),

@@ -16,6 +16,9 @@ use super::{Criterion, Page, Run, slowest_failover, table, time_cell};
 /// The monitor notices a failed leader at most this many seconds after its fault.
 const SAME_FAULT_S_MAX: f64 = 1.0;
 
+/// The title of the page.
+pub const TITLE: &str = "Load test";
+
 /// Returns the page. `slices` has the buckets of the chart.
 pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     let failed = report.counts.failed;
@@ -52,7 +55,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     };
     let events = (1..).zip(&incidents).map(event).collect();
     let page = Page {
-        title: "Load test",
+        title: TITLE,
         is_passed: failed == 0 && report.requests > 0 && !report.fell_behind,
         verdict,
         findings,

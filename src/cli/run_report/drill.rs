@@ -41,6 +41,9 @@ const COLUMNS: [(&str, &str); 5] = [
     ("Failed", "The writes that got no acknowledgement, even after their retries on other nodes."),
 ];
 
+/// The title of the page.
+pub const TITLE: &str = "Failover drill";
+
 /// Returns the page.
 pub fn html(report: &DrillReport) -> String {
     let verdict = match report.verdict {
@@ -49,18 +52,18 @@ pub fn html(report: &DrillReport) -> String {
             "interrupted, and no record was checked"
         }
         Verdict::RequestsFailed if report.summary.acked == 0 => {
-            "failed, because too many requests failed; no record was checked"
+            "failed, because the cluster did not serve its clients; no record was checked"
         }
         Verdict::Passed => "passed, and no record was lost",
         Verdict::Interrupted => "interrupted, and no record was lost",
         Verdict::RequestsFailed => {
-            "failed, because too many requests failed, but no record was lost"
+            "failed, because the cluster did not serve its clients, but no record was lost"
         }
         Verdict::Unfinished => "failed, because it could not be completed",
         Verdict::Unsafe => "failed, because a guarantee was broken",
     };
     let page = Page {
-        title: "Failover drill",
+        title: TITLE,
         is_passed: report.verdict == Verdict::Passed,
         verdict: verdict.to_owned(),
         findings: report
@@ -68,6 +71,7 @@ pub fn html(report: &DrillReport) -> String {
             .examples
             .iter()
             .chain(&report.summary.unfinished)
+            .chain(&report.summary.unserved)
             .cloned()
             .chain(cautions(report))
             .chain(
@@ -114,6 +118,11 @@ pub fn cautions(report: &DrillReport) -> Vec<String> {
     }
     if let Some(caution) = summary.counts.describe_no_record() {
         cautions.push(format!("{caution}."));
+    }
+    for (number, iteration) in (1..).zip(&report.iterations) {
+        let missing =
+            stegcluster_ops::drill::timeline::describe_missing(&iteration.missing_histories);
+        cautions.extend(missing.map(|missing| format!("For fault {number}, {missing}.")));
     }
     // Otherwise the reason for the early end explains the missing times.
     if summary.unmeasured > 0 && summary.unfinished.is_none() {

@@ -5,7 +5,9 @@ pub mod bench;
 mod chart;
 pub mod drill;
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
@@ -24,21 +26,36 @@ use crate::output::destination::Destination;
 /// The deployment guide's criterion: a new leader must be elected within this time.
 const ELECTION_MS_MAX: f64 = 100.0;
 
-/// The flag that asks for a report.
+/// The title of a page ends within this many bytes.
+const HEAD_BYTES: u64 = 1024;
+
+/// The flags that ask for a report.
 #[derive(Debug, clap::Args)]
 pub struct ReportArgs {
-    /// Also write a report with a chart, as one web page that prints well; replaces that file
+    /// Also write a report with a chart, as one web page that prints well; replaces an earlier
+    /// report of this command
     #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
+    /// Let the report overwrite any file
+    #[arg(long, requires = "report", hide_short_help = true)]
+    force: bool,
 }
 
 impl ReportArgs {
-    /// Opens the report's file before the run.
-    pub fn open(&self) -> anyhow::Result<ReportFile> {
+    /// Opens the file before the run, for a report with this `title`.
+    pub fn open(&self, title: &str) -> anyhow::Result<ReportFile> {
         let Some(path) = &self.report else { return Ok(ReportFile(None)) };
         parent_dir(path).metadata().with_context(|| format!("cannot write {}", path.escaped()))?;
-        Ok(ReportFile(Some(Destination::open(path, true)?)))
+        Ok(ReportFile(Some(Destination::open(path, self.force || is_report(path, title))?)))
     }
+}
+
+/// Returns true if the file at `path` is a [`Page`] with this `title`.
+fn is_report(path: &Path, title: &str) -> bool {
+    let mut start = Vec::new();
+    path.is_file()
+        && File::open(path).and_then(|it| it.take(HEAD_BYTES).read_to_end(&mut start)).is_ok()
+        && frame::has_title(&String::from_utf8_lossy(&start), &format!("{title}, "))
 }
 
 /// Where the report goes, if one is wanted.

@@ -221,6 +221,7 @@ describe("three nodes", () => {
       assert.equal((await readFile(await download.path())).readUInt16BE(0), 0xffd8);
 
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
+      await page.fill("#embed-pass", "");
       await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome", /The result is a PNG, because /);
@@ -291,7 +292,7 @@ describe("three nodes", () => {
       await textIs(page, ".traced .verdict", /^Has the watermark of the copy made for legal$/);
       assert.match(await page.innerText(".traced"), /check for forgeries was skipped\. Add the original before you accuse/);
       assert.match(await page.textContent("#trace-outcome"), /cropped to 5\d %/s);
-      await textIs(page, ".traced .proves", /^This does not prove who leaked it: anybody with the copy, or even a small version/);
+      await textIs(page, ".traced .proves", /^This does not prove who leaked it: the watermark could come from the copy itself, or from even a small version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
       const [x, y] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
@@ -550,10 +551,10 @@ describe("three nodes", () => {
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
       await page.click("#records-back");
       await textIs(page, "#records-page", /^Page 1$/);
-      await page.fill("#records-search", "adaptive");
+      await page.fill("#records-search", "robust");
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 1);
       await page.click("#records-table tbody button");
-      await textIs(page, "#record-details", /adaptive/);
+      await textIs(page, "#record-details", /robust/);
       await page.click("#record-close");
       await page.fill("#records-search", "no-such-record");
       await textIs(page, "#records-outcome", /Nothing in the ledger matches/);

@@ -161,7 +161,7 @@ pub struct RestoreResponse {
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WatermarkKeysRequest {
-    /// Encrypted keys, copied from the backup. This cluster's secret must be able to decrypt them.
+    /// Encrypted keys, copied from the backup. If the backup needs a secret, it must be this cluster's.
     #[serde(default)]
     pub sealed: Vec<String>,
     /// The backup's `key_ids`. Needed with `sealed`.

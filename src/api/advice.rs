@@ -149,7 +149,9 @@ pub enum Step {
     Begin,
     /// Ask `serve` what this machine can start.
     AskServe,
-    /// Run a temporary cluster on one machine.
+    /// Start a node that keeps its ledger, in the place of a trial.
+    StartOwnNode,
+    /// Run a cluster on one machine, which keeps its ledger.
     LocalTrial,
     /// Let other machines join this single node, which keeps its ledger.
     AddMachines(NodeRef),
@@ -234,7 +236,12 @@ impl Step {
                     .to_owned()
             }
             (Self::AskServe, _) => Self::StartHere(NodeRef::default()).describe(runner),
-            (Self::LocalTrial, _) => "run `stegcluster serve --local 3`".to_owned(),
+            (Self::StartOwnNode, _) => "run `stegcluster serve`, or `stegcluster serve --init` if \
+                                        this machine has no ledger yet"
+                .to_owned(),
+            (Self::LocalTrial, _) => {
+                "run `stegcluster serve --local 3 --data-dir cluster`".to_owned()
+            }
 
             (Self::AddMachines(node), _) => add_machines(node, runner),
             (Self::ListenOnNetwork(node, port), _) => listen_on_network(node, *port, runner),
@@ -362,7 +369,7 @@ fn start_on_one_machine(nodes: &[NodeRef], runner: Runner) -> String {
 fn begin(runner: Runner) -> String {
     match runner {
         Runner::Terminal => "run one of these:\n  \
-             stegcluster serve --local 3   # a trial with three nodes on this machine\n  \
+             stegcluster serve --local 3   # a trial with three nodes, which marks no copies\n  \
              stegcluster serve --init      # a single node with a new ledger\n  \
              stegcluster serve --id n1 --peers n1=HOST,n2=HOST,n3=HOST   # on each machine, with its own --id"
             .to_owned(),
@@ -501,9 +508,7 @@ fn restore_backup(node: &NodeRef, runner: Runner) -> String {
         ),
     };
     format!(
-        "{}. {begin}. Then run `{restore} backup restore FILE --cluster-secret-file SECRET`. \
-         SECRET is the file with the cluster's secret, whose path `backup create` printed when it \
-         made the backup",
+        "{}. {begin}. Then run `{restore} backup restore FILE`",
         node.while_stopped("start-over", "", runner)
     )
 }

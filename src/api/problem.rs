@@ -30,7 +30,7 @@ pub enum Code {
     CoverTooSmall,
     /// The image has too few pixels for a watermark.
     ImageTooSmall,
-    /// The watermark would be unreadable, or the image cannot be saved in the requested format.
+    /// The watermark would be unreadable, the file has several frames, or the image cannot be saved in the requested format.
     CannotMark,
     /// The given original matches no record, or cannot be read.
     UnknownOriginal,

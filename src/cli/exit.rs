@@ -122,6 +122,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
         Some(
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::OwnNodeDown { .. }
+            | DiscoveryError::OnlyTrialRuns { .. }
             | DiscoveryError::WouldLoseQuorum { .. }
             | DiscoveryError::NotOwnNode { .. }
             | DiscoveryError::MembersNeedToken { .. }

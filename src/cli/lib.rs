@@ -23,6 +23,7 @@ mod run_report;
 mod serve;
 mod status;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -31,6 +32,7 @@ use clap::{
     Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
 use stegcluster_api::advice::Runner;
+use stegcluster_config::user_dirs::expand_tilde;
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
@@ -143,6 +145,19 @@ pub fn run() -> ExitCode {
     ExitCode::from(code)
 }
 
+/// Expands a `~` that no shell has expanded, as in `--out=~/copies`.
+fn with_home(argument: OsString) -> OsString {
+    let expand = |path: &str| expand_tilde(path.as_ref(), "".as_ref()).into_os_string();
+    let Some(text) = argument.to_str() else { return argument };
+    match text.split_once('=') {
+        _ if text.starts_with("~/") => expand(text),
+        Some((flag, value)) if flag.starts_with("--") && value.starts_with("~/") => {
+            [format!("{flag}=").into(), expand(value)].into_iter().collect()
+        }
+        _ => argument,
+    }
+}
+
 fn parse_and_run() -> anyhow::Result<exit::Code> {
     let mut command = help::grouped(Cli::command()).version(version());
     let first_word = std::env::args_os().nth(1).unwrap_or_default();
@@ -152,7 +167,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     } else {
         command = command.args(global_flags());
     }
-    let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
+    let matches = match command.try_get_matches_from_mut(std::env::args_os().map(with_home)) {
         Ok(matches) => matches,
         // A usage error, with exit code 2.
         Err(error) if error.use_stderr() => {

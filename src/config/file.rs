@@ -10,6 +10,7 @@ use serde_yaml::{Mapping, Value};
 use crate::error::{ConfigError, Result, Source};
 use crate::layer::{Layer, keys_under, known_key};
 use crate::nodes::{Endpoint, PORT_DEFAULT};
+use crate::user_dirs::expand_tilde;
 use crate::{phase1, settings};
 
 impl Layer {
@@ -25,7 +26,8 @@ impl Layer {
             let key = setting.get_id().as_str();
             // An empty path stays, so that it is reported.
             if let Some(path) = layer.text(key).filter(|path| !path.is_empty()) {
-                let joined: PathBuf = dir.join(path).components().collect();
+                let joined: PathBuf =
+                    dir.join(expand_tilde(path.as_ref(), &dir)).components().collect();
                 layer.replace(key, joined.display());
             }
         }

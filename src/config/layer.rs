@@ -13,6 +13,7 @@ use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 
 use crate::error::{ConfigError, Mismatch, Result, Source};
 use crate::tls::TlsSettings;
+use crate::user_dirs::expand_tilde;
 use crate::{settings, values};
 
 /// Set for a node that restarts itself, or that `--supervise` restarts. It then ignores `--init`,
@@ -116,6 +117,15 @@ impl Layer {
         merged.values.extend(self.values.clone());
         merged.warnings.extend(self.warnings.clone());
         merged
+    }
+
+    /// Applies [`expand_tilde`] to all paths.
+    pub(super) fn expand_tildes(&mut self) {
+        for (key, value) in &mut self.values {
+            if declared(key).get_value_hint() == clap::ValueHint::AnyPath {
+                value.text = expand_tilde(value.text.as_ref(), "".as_ref()).display().to_string();
+            }
+        }
     }
 
     /// Replaces `{id}` in all values.

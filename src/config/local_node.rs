@@ -24,6 +24,7 @@ use stegcluster_api::ident::ClusterUuid;
 use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
 use stegcluster_platform::clock;
+use stegcluster_platform::draft::{self, Existing, SHARED_MODE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
@@ -175,6 +176,7 @@ fn describe(config: &ServeConfig) -> LocalNode {
         certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
         ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
+        is_temporary: config.is_temporary,
         ..LocalNode::default()
     }
 }
@@ -237,6 +239,9 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
         return;
     }
     ANNOUNCED.lock().advertise.clone_from(&own.http_addr);
+    if config.is_temporary {
+        return;
+    }
     let node = LocalNode {
         advertise: own.http_addr.clone(),
         peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
@@ -387,11 +392,8 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
 fn save(file: &str, node: &LocalNode) {
     let write = || {
         let dir = UserDirs::of_this_process().state.ok_or(io::ErrorKind::NotFound)?;
-        fs::create_dir_all(&dir)?;
-        // A crash must not leave half of a file.
-        let temporary = dir.join(format!("{file}.{}.tmp", std::process::id()));
-        fs::write(&temporary, serde_json::to_vec(node)?)?;
-        fs::rename(temporary, dir.join(file))
+        draft::create_dir(&dir)?;
+        draft::write(&dir.join(file), SHARED_MODE, &serde_json::to_vec(node)?, Existing::Replace)
     };
     if let Err(cause) = write() {
         // Saving normally fails for a system service, which has no home directory. Commands then
@@ -410,7 +412,10 @@ pub fn last_saved() -> Option<LocalNode> {
 pub fn forget(is_gone: impl Fn(&LocalNode) -> bool) -> io::Result<()> {
     let remembered = UserDirs::of_this_process().remembered();
     let mut gone = remembered.into_iter().filter(|(_, node)| is_gone(node));
-    gone.try_for_each(|(file, _)| fs::remove_file(file))
+    gone.try_for_each(|(file, _)| {
+        fs::remove_file(&file)?;
+        draft::sync_dir(draft::parent_dir(&file))
+    })
 }
 
 #[cfg(test)]

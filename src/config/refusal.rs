@@ -117,6 +117,8 @@ pub(super) enum Refusal {
     NoCredential { id: Option<NodeName>, dir: PathBuf },
     /// `--init` would begin a ledger beside that of `other`.
     SecondLedger { id: NodeName, other: NodeRef },
+    /// A new ledger would take the place of that of `node`, whose data is gone.
+    LostLedger { node: NodeRef, has_peers: bool },
     /// The user has these members, and the flags mean none of them.
     OtherNodes { members: Vec<NodeRef> },
     /// A node that has always been alone gets the addresses of other nodes, and no secret for them.
@@ -168,6 +170,7 @@ impl Refusal {
                 word(Step::StartHere(other.clone())),
                 name = other.name(),
             )),
+            Self::LostLedger { node, has_peers } => Refused(lost_ledger(node, has_peers, runner)),
             Self::OtherNodes { members } => Refused(format!(
                 "this machine already has {}. {}. To leave that cluster and start with an empty \
                  data directory instead, {}",
@@ -225,6 +228,24 @@ impl Refusal {
             }
         }
     }
+}
+
+/// Words [`Refusal::LostLedger`].
+fn lost_ledger(node: NodeRef, has_peers: bool, runner: Runner) -> String {
+    let (from_peers, purpose) = if has_peers {
+        let invite = Step::InviteBack(node.clone()).describe(runner);
+        (format!("To get the ledger from the other members, {invite}. "), "To leave that cluster")
+    } else {
+        (String::new(), "To restore a backup, or to give up that ledger")
+    };
+    format!(
+        "the data of {} is gone from {}. A new ledger could not trace its copies, so none was begun. \
+         If the data was moved, or its disk is not mounted, bring it back. {from_peers}{purpose}, \
+         {}. Then run this command again",
+        node.name(),
+        node.dir.clone().unwrap_or_default().display(),
+        Step::SetAside(node.clone()).describe(runner)
+    )
 }
 
 /// Words [`Refusal::NoNode`]. The way to an existing cluster comes before those to a new one.

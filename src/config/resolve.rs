@@ -26,7 +26,7 @@ use crate::settings::{self, NodeSettings, Settings};
 use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
 use crate::stored::{members_at, with_id};
 use crate::survey::Survey;
-use crate::user_dirs::UserDirs;
+use crate::user_dirs::{UserDirs, expand_tilde};
 use crate::values::SoloAfter;
 
 /// The cluster's name, unless the setting `cluster` gives one.
@@ -160,7 +160,8 @@ pub fn read_layers(
     let environment: Vec<_> = environment.into_iter().collect();
     let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
     let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
-    let path = file.or(from_env);
+    let path = file.or(from_env).map(|path| expand_tilde(path, Path::new("")));
+    let path = path.as_deref();
     let runner = runner_of_node(path);
     let package_file = (runner == Runner::Terminal).then(|| PACKAGE_CONFIG.into());
     let file = match path {
@@ -172,7 +173,9 @@ pub fn read_layers(
         flags.replace("init", false);
     }
     let user_dirs = UserDirs::from_variables(|name| Some(variable(name)?.1.as_str().into()));
-    let environment = Layer::from_environment(environment);
+    let mut environment = Layer::from_environment(environment);
+    flags.expand_tildes();
+    environment.expand_tildes();
     Ok(Layers { flags, environment, file, user_dirs, runner, package_file })
 }
 

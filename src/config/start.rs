@@ -1,8 +1,8 @@
 //! Decides which node starts, in which data directory, and how it gets into its cluster. Begin with
-//! [`decide`], which does no I/O. `tests/it/start.rs` shows its decisions in a table.
+//! [`decide`], which changes nothing. `tests/it/start.rs` shows its decisions in a table.
 //!
-//! Only the flags and the data directories decide. What the machine remembers only improves the
-//! advice.
+//! Only the flags and the data directories choose the node. What the machine remembers improves the
+//! advice, and prevents a new ledger in the place of a lost one.
 
 use std::path::Path;
 
@@ -16,6 +16,7 @@ use crate::serve_config::Start;
 use crate::settings::NodeSettings;
 use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings, with_id};
 use crate::survey::Survey;
+use crate::user_dirs::LocalNode;
 
 type Result<T> = std::result::Result<T, Refusal>;
 
@@ -49,6 +50,8 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
     }
     let refusal = if flags.node.data_dir.is_none() && survey.user.dirs.nodes.is_none() {
         Some(Refusal::NoHome)
+    } else if start == Start::Init {
+        refuse_after_loss(flags, stored, survey)
     } else if start == Start::NoNode {
         let is_default = stored.dir.parent() == survey.user.dirs.nodes.as_deref();
         let has_service = survey.package.as_ref().is_some_and(|it| !it.nodes.is_empty());
@@ -63,6 +66,22 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
         None
     };
     Ok(Decision { id, stored, start, refusal })
+}
+
+/// Returns a refusal if a new ledger in `stored` would take the place of one whose data is gone.
+/// Without `data_dir`, that is any ledger of this user, except for a cluster on this machine alone.
+fn refuse_after_loss(flags: &StartFlags<'_>, stored: &Stored, survey: &Survey) -> Option<Refusal> {
+    let is_replaced = |node: &LocalNode| {
+        let is_own_ledger = node.has_network_peers() || node.peers.is_empty();
+        node.is_in(&stored.dir)
+            || (flags.node.data_dir.is_none() && is_own_ledger && !node.is_discarded())
+    };
+    let mut remembered = survey.user.remembered.iter();
+    let (lost, _) = remembered.find(|(node, data)| !data.has_member() && is_replaced(node))?;
+    Some(Refusal::LostLedger {
+        node: NodeRef::new(&lost.membership.as_ref()?.id, &lost.data_dir),
+        has_peers: !lost.peers.is_empty(),
+    })
 }
 
 /// Returns the node's name if `data_dir` is set. Without `--id`, it is the only member there.
@@ -405,7 +424,7 @@ mod tests {
         home.delete("stegcluster");
         assert_all_refused();
         assert_eq!(home.assert_uses(LAPTOPS, "node").start, Start::Form);
-        assert_eq!(home.assert_uses("init=true", "node").start, Start::Init);
+        home.assert_refuses("init=true", "none was begun");
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! down.
 
 use std::cmp::Reverse;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
@@ -112,6 +114,24 @@ impl UserDirs {
     }
 }
 
+/// Returns `path` with the home directory in the place of a leading `~`, as a shell would. A path
+/// that exists as it is written, relative to `base`, stays as it is. Blocks on the disk.
+pub fn expand_tilde(path: &Path, base: &Path) -> PathBuf {
+    let home = env::var_os("HOME").map(PathBuf::from).filter(|home| home.is_absolute());
+    let is_literal = || {
+        let before_id = path.iter().take_while(|part| !part.to_string_lossy().contains("{id}"));
+        base.join(before_id.collect::<PathBuf>()).exists()
+    };
+    match (path.strip_prefix("~"), home) {
+        (Ok(_), Some(home)) if !is_literal() => {
+            // `strip_prefix` would drop a trailing slash, which says that a directory is meant.
+            let rest = OsStr::from_bytes(&path.as_os_str().as_bytes()[1..]);
+            [home.as_os_str(), rest].into_iter().collect::<OsString>().into()
+        }
+        _ => path.to_owned(),
+    }
+}
+
 /// Returns the paths in `dir`, sorted. An unreadable directory has none.
 pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).sorted()
@@ -140,6 +160,9 @@ pub struct LocalNode {
     pub admin_token: Option<String>,
     /// Where the package's node writes its token for its group.
     pub token_file: Option<PathBuf>,
+    /// True if the node's ledger is deleted when it stops.
+    #[serde(default)]
+    pub is_temporary: bool,
     /// True if the node runs as the user of this command, as root or as the package's service user.
     #[serde(skip)]
     pub is_trusted: bool,

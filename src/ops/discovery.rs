@@ -12,6 +12,7 @@ use itertools::Itertools as _;
 use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_config::WayBack;
 use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
@@ -76,6 +77,12 @@ pub enum DiscoveryError {
          run with --open. If you have no such token, you need your own node"
     )]
     OwnNodeDown { advice: OwnNode },
+    /// The machine has a ledger, but only a temporary cluster runs.
+    #[error(
+        "only a temporary trial cluster runs on this machine, and it does not have your ledger. \
+         Stop the trial. {advice}"
+    )]
+    OnlyTrialRuns { advice: OwnNode },
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -152,13 +159,26 @@ enum SeedOrigin {
     DefaultPorts,
 }
 
+/// Which cluster a command wants, if several run on this host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Preference {
+    /// One with several nodes, even a temporary one.
+    Peers,
+    /// One that keeps its ledger.
+    Ledger,
+}
+
 impl SeedServers {
     /// Fetches the member list from the seeds, then the status of each member. `timeout` applies to
     /// each request.
     pub fn discover(&self, timeout: Duration) -> Cluster {
+        self.discover_with(Preference::Peers, timeout)
+    }
+
+    fn discover_with(&self, preference: Preference, timeout: Duration) -> Cluster {
         let cluster = match &self.configured {
             Some(_) => Cluster::query(self.unverified(), SeedOrigin::Named, timeout, |_| true),
-            None => self.discover_unconfigured(timeout),
+            None => self.discover_unconfigured(preference, timeout),
         };
         let is_exposed = |it: &&Server| cluster.seeds.token_for(it).is_some() && it.is_exposed();
         if let Some(server) = cluster.responders().find(is_exposed) {
@@ -167,8 +187,8 @@ impl SeedServers {
         cluster
     }
 
-    fn discover_unconfigured(&self, timeout: Duration) -> Cluster {
-        let local = self.via_local_nodes(timeout);
+    fn discover_unconfigured(&self, preference: Preference, timeout: Duration) -> Cluster {
+        let local = self.via_local_nodes(preference, timeout);
         if let Some(local) = local.as_ref().filter(|local| local.is_reachable()) {
             return local.clone();
         }
@@ -189,8 +209,28 @@ impl SeedServers {
     /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for
     /// a slow link to a configured server.
     pub fn wait_for_cluster(&self) -> Result<Cluster, DiscoveryError> {
+        self.wait_for(Preference::Peers)
+    }
+
+    /// Like [`Self::wait_for_cluster`], for a command about copies or the ledger. That uses a
+    /// temporary cluster only if the user names it, or if the machine has no other ledger.
+    pub fn wait_for_ledger(&self) -> Result<Cluster, DiscoveryError> {
+        let cluster = self.wait_for(Preference::Ledger)?;
+        if self.configured.is_some() || !cluster.best().is_some_and(|best| best.temporary) {
+            return Ok(cluster);
+        }
+        match OwnNode::not_running() {
+            OwnNode::Stopped(WayBack::StartService(package)) if package.nodes.is_empty() => {
+                Ok(cluster)
+            }
+            advice @ OwnNode::Stopped(_) => Err(DiscoveryError::OnlyTrialRuns { advice }),
+            _ => Ok(cluster),
+        }
+    }
+
+    fn wait_for(&self, preference: Preference) -> Result<Cluster, DiscoveryError> {
         let started = clock::now();
-        let mut cluster = self.discover(STATUS_TIMEOUT);
+        let mut cluster = self.discover_with(preference, STATUS_TIMEOUT);
         while !cluster.is_reachable() && started.elapsed() < STARTUP_TIMEOUT {
             let is_slow = self.configured.is_some()
                 && cluster.failures.iter().any(|(_, error)| error.is_timeout());
@@ -198,7 +238,7 @@ impl SeedServers {
                 break;
             }
             sleep_blocking(STARTUP_POLL);
-            cluster = self.discover(STARTUP_TIMEOUT);
+            cluster = self.discover_with(preference, STARTUP_TIMEOUT);
         }
         let is_only_rejected = cluster.is_reachable() && cluster.nodes.is_empty();
         if is_only_rejected {
@@ -246,11 +286,14 @@ impl SeedServers {
         Some(self.with_credentials(servers).with_roots(roots).told_by(provenance))
     }
 
-    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then nodes that have
-    /// peers.
-    fn via_local_nodes(&self, timeout: Duration) -> Option<Cluster> {
+    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then those of the
+    /// `preference`, and then nodes that have peers.
+    fn via_local_nodes(&self, preference: Preference, timeout: Duration) -> Option<Cluster> {
         let all = local_node::running();
-        let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
+        let rank = |node: &LocalNode| {
+            let is_unwanted = preference == Preference::Ledger && node.is_temporary;
+            (node.is_trusted, !is_unwanted, node.is_trusted && !node.peers.is_empty())
+        };
         let nodes = all.iter().max_set_by_key(|node| rank(node));
         let seeds = self.for_nodes(&nodes)?;
         let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, timeout, |_| true);

@@ -29,6 +29,11 @@ impl OwnNode {
         if let Some(running) = local_node::running().iter().find(|node| node.is_trusted) {
             return Self::running(running);
         }
+        Self::not_running()
+    }
+
+    /// Like [`Self::examine`], if no node with a lasting ledger runs.
+    pub fn not_running() -> Self {
         let user = UserNodes::find(UserDirs::of_this_process());
         let package = Package::find();
         match package {

@@ -24,6 +24,12 @@ pub fn page(title: &str, body: &Markup) -> String {
     page.into_string() + "\n"
 }
 
+/// Returns true if `start` is the start of a [`page`] whose title begins with `prefix`.
+pub fn has_title(start: &str, prefix: &str) -> bool {
+    let model = page(prefix, &Markup::default());
+    model.split("</title>").next().is_some_and(|head| start.starts_with(head))
+}
+
 /// Returns a table with a name and a value in each row.
 pub fn facts(caption: Option<&str>, rows: &[(&str, impl AsRef<str>)]) -> Markup {
     html! {

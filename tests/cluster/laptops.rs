@@ -563,12 +563,10 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         assert!(machines.transcript("n1", tokens).text.trim().starts_with("3 "));
         machines.check("n1", "grep -rFf tmp/*/n1/admin.token --include='*log' .", 1, &[]);
         let mark = "stegcluster mark photo.jpg --for press --out - 2>&1 >/dev/null";
-        machines.check("n1", mark, 0, &["this cluster is temporary"]);
+        machines.check("n1", mark, 1, &["serve --init"]);
         machines.check("n1", "stegcluster status", 0, &["anybody who reaches the client port"]);
         assert!(machines.stop_nodes("n1"));
-        // This file is the sender's: `mark` has written it.
-        let list = "./.local/state/stegcluster/originals/list";
-        assert_eq!(machines.transcript("n1", files).text.trim(), list);
+        assert_eq!(machines.transcript("n1", files).text, "");
         machines.check("n1", "stegcluster status", 4, &["no node runs on this host"]);
 
         machines.start_node("n1", "stegcluster serve --local 3 --data-dir data >>log");

@@ -58,11 +58,14 @@ mod missing_files;
 mod netns;
 #[cfg(target_os = "linux")]
 mod operate;
+mod own_ledger;
 #[cfg(target_os = "linux")]
 #[path = "../it/pages.rs"]
 mod pages;
 mod partition;
 mod peer_auth;
+#[cfg(target_os = "linux")]
+mod power_cut;
 #[cfg(target_os = "linux")]
 mod processes;
 mod queries;

@@ -154,7 +154,6 @@ fn old_spellings_are_rejected() {
         "kill-leader --servers=127.0.0.1:1 --signal kill",
         "kill-leader --servers=127.0.0.1:1 --signal stop",
         "kill-leader --stop-ms",
-        "failover-drill --servers=127.0.0.1:1 --force",
         "failover-drill --html",
         "failover-drill --rounds",
     ] {

@@ -28,7 +28,8 @@ use crate::{output, process};
 /// trace the images that you marked before, so keep the renamed directories as long as you may need
 /// to trace those images.
 ///
-/// If there is no data to move, the command fails. If the node was installed from the package and
+/// If a node's data is gone, name its directory with --data-dir. The machine then forgets it, and
+/// may begin a new ledger. If there is nothing to move or to forget, the command fails. If the node was installed from the package and
 /// runs as a system service, the command prints the steps that you need instead.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -103,6 +104,9 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
 
     let mut old_data_dirs = Vec::new();
     for dir in &dirs {
+        if dir.components().as_path().is_symlink() && !dir.exists() {
+            output::print(&format!("The link {} leads nowhere, and is deleted.\n", dir.escaped()));
+        }
         if let Some(old) = datadir::set_aside(dir)? {
             output::print(&format!(
                 "The old data is now in {}. Keep it as long as its copies must be traced.\n",

@@ -206,9 +206,14 @@ impl ServersArgs {
         Ok(self.seeds()?.wait_for_cluster()?)
     }
 
-    /// Returns a client that Ctrl-C cancels.
+    /// Like [`Self::cluster`], but prefers the machine's real ledger to a temporary cluster.
+    pub fn ledger_cluster(&self) -> anyhow::Result<Cluster> {
+        Ok(self.seeds()?.wait_for_ledger()?)
+    }
+
+    /// Returns a client of the ledger that Ctrl-C cancels.
     pub fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
-        Ok(connect(self.cluster()?.ledger_servers()?, timeout))
+        Ok(connect(self.ledger_cluster()?.ledger_servers()?, timeout))
     }
 }
 

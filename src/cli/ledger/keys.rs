@@ -73,7 +73,7 @@ pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
             output::emit(common.json, &keys, table)?;
         }
         KeysCommand::Rotate(common) => {
-            let client = connect(common.servers.cluster()?.admin_servers()?, TIMEOUT);
+            let client = connect(common.servers.ledger_cluster()?.admin_servers()?, TIMEOUT);
             require_quorum(&client)?;
             output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + ADVICE)?;
         }

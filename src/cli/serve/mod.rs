@@ -21,7 +21,7 @@ use crate::{output, process};
 ///
 /// The first time, run `serve --init`. It starts a single node with a new, empty ledger: the
 /// database that records who got each marked copy. To try a cluster of three nodes on this machine,
-/// run `serve --local 3`.
+/// run `serve --local 3`. Without --data-dir, that trial keeps nothing, and so marks no copies.
 ///
 /// Without flags, this restarts the node that ran here before, even if the machine has a new
 /// address. It never creates a new ledger.

@@ -6,10 +6,11 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use stegcluster_platform::clock;
+use stegcluster_platform::draft::{parent_dir, sync_dir};
 
 use super::error::{DataDirError, io_error};
 use super::names::{DURABLE_SEQ_FILE, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND};
@@ -19,6 +20,8 @@ use super::{files, quarantine};
 const COPIES_FILE: &str = "copies.txt";
 /// The name of a copy is that of its data directory, one of these, and a Unix time in seconds.
 const RECOVER_INFIX: &str = ".before-recover-";
+/// A copy has this extension until it is whole.
+const UNFINISHED: &str = "unfinished";
 /// Separates a directory's former name from the time at which `start-over` set it aside.
 pub const START_OVER_INFIX: &str = ".old-";
 
@@ -75,7 +78,8 @@ pub fn default_copy_path(data_dir: &Path) -> PathBuf {
 }
 
 /// Renames the data directory to `DIR.old-SECONDS`, and returns that path. Returns `None` if there
-/// was no data. A symbolic link to the data is deleted. Blocks on the disk.
+/// was no data. A symbolic link to the data then leads to an empty directory, so that the next
+/// ledger is on the same disk. A link that led nowhere is deleted. Blocks on the disk.
 ///
 /// # Errors
 /// A node runs in the directory, or it is no data directory, or it cannot be renamed.
@@ -88,6 +92,10 @@ pub fn set_aside(data_dir: &Path) -> Result<Option<PathBuf>, DataDirError> {
         let from = data_dir.canonicalize().map_err(io_error("read", data_dir))?;
         let to = unused_path(&from, START_OVER_INFIX);
         fs::rename(&from, &to).map_err(io_error("rename", &from))?;
+        if data_dir.is_symlink() {
+            create_like(&from, &to).map_err(io_error("create", &from))?;
+        }
+        sync_dir(parent_dir(&from)).map_err(io_error("rename", &from))?;
         old = Some(to);
     } else if data_dir.exists()
         && data_dir.read_dir().map_err(io_error("read", data_dir))?.next().is_some()
@@ -98,6 +106,19 @@ pub fn set_aside(data_dir: &Path) -> Result<Option<PathBuf>, DataDirError> {
         fs::remove_file(data_dir).map_err(io_error("delete", data_dir))?;
     }
     Ok(old)
+}
+
+/// Creates the private directory `dir`, with the owner of `model`.
+fn create_like(dir: &Path, model: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(dir)?;
+    let model = model.metadata()?;
+    std::os::unix::fs::chown(dir, Some(model.uid()), None)
+}
+
+/// Returns true if `file` is in the data directory of some node. Blocks on the disk.
+pub fn is_in_a_data_dir(file: &Path) -> bool {
+    let has_node = |dir: &Path| dir.join(IDENTITY_FILE).exists() && dir.join(LOCK_FILE).exists();
+    file.canonicalize().is_ok_and(|file| file.ancestors().skip(1).any(has_node))
 }
 
 fn unused_path(data_dir: &Path, infix: &str) -> PathBuf {
@@ -113,16 +134,34 @@ fn unused_path(data_dir: &Path, infix: &str) -> PathBuf {
 }
 
 /// Copies a locked data directory durably to the new, private directory `to`, which [`old_copies`]
-/// then lists.
+/// then lists. A copy that fails is removed, and so is one that was left by a killed process.
 pub fn copy(data_dir: &Path, to: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(to)?;
-    let to = to.canonicalize()?;
-    let mut list = File::options().create(true).append(true).open(data_dir.join(COPIES_FILE))?;
-    list.write_all(&[to.as_os_str().as_bytes(), b"\n"].concat())?;
-    list.sync_all()?;
-    copy_entries(&data_dir.canonicalize()?, &to, &to)?;
-    // Sync the parent directory too, so that the copy itself survives a power cut.
-    File::open(to.join(".."))?.sync_all()
+    for earlier in old_copies(data_dir)? {
+        if earlier.extension().is_some_and(|extension| extension == UNFINISHED) {
+            fs::remove_dir_all(earlier)?;
+        }
+    }
+    let (Err(_), Some(name)) = (to.symlink_metadata(), to.file_name()) else {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    };
+    let to = parent_dir(to).canonicalize()?.join(name);
+    if to.extension().is_some_and(|extension| extension == UNFINISHED) {
+        return Err(io::Error::other("that name is reserved for a copy that is not whole"));
+    }
+    let unfinished = to.with_added_extension(UNFINISHED);
+    DirBuilder::new().mode(0o700).create(&unfinished)?;
+    let finish = || {
+        let mut list =
+            File::options().create(true).append(true).open(data_dir.join(COPIES_FILE))?;
+        for path in [&unfinished, &to] {
+            list.write_all(&[path.as_os_str().as_bytes(), b"\n"].concat())?;
+        }
+        list.sync_all()?;
+        copy_entries(&data_dir.canonicalize()?, &unfinished, &unfinished)?;
+        fs::rename(&unfinished, &to)?;
+        sync_dir(parent_dir(&to))
+    };
+    finish().inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
 }
 
 /// Copies recursively. Skips `root`, the top of the copy, which may be inside `from`.
@@ -160,6 +199,22 @@ mod tests {
         let expected = BTreeSet::from(["node.old-1", "node-n2.old-1", "saved"].map(path));
         assert_eq!(set_aside_dirs(&path("node"), vec![path("node-n2.old-1")]).unwrap(), expected);
         assert!(old_copies(&path("node")).unwrap().is_empty(), "a start warns about these");
+    }
+
+    #[test]
+    fn unfinished_copy_is_removed() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = |name: &str| temp.path().canonicalize().unwrap().join(name);
+        fs::create_dir(path("n1")).unwrap();
+        copy(&path("n1"), &path("killed")).unwrap();
+        fs::rename(path("killed"), path("killed.unfinished")).unwrap();
+        // The list of copies cannot be written.
+        fs::create_dir_all(path("n2").join(COPIES_FILE).join("x")).unwrap();
+        copy(&path("n2"), &path("failed")).unwrap_err();
+        copy(&path("n1"), &path("whole")).unwrap();
+        let left: BTreeSet<_> =
+            temp.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
+        assert_eq!(left, ["n1", "n2", "whole"].map(OsString::from).into());
     }
 
     #[test]

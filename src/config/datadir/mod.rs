@@ -36,7 +36,8 @@ use stegcluster_api::ident::{FORMAT, InstanceUuid, NodeName};
 use stegcluster_platform::clock;
 
 pub use self::copies::{
-    START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
+    START_OVER_INFIX, copy, default_copy_path, is_in_a_data_dir, old_copies, set_aside,
+    set_aside_dirs,
 };
 pub use self::error::{DataDirError, is_disk_full};
 use self::error::{Result, corrupt, io_error};

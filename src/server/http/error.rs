@@ -190,6 +190,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             }
             SchedulerError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         },
+        ServiceError::TemporaryLedger => (S::FORBIDDEN, Code::Forbidden),
         ServiceError::Quota(_) => (S::TOO_MANY_REQUESTS, Code::Busy),
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
@@ -216,7 +217,9 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             (S::UNPROCESSABLE_ENTITY, Code::ImageTooSmall)
         }
         ServiceError::Watermark(
-            WatermarkError::Unreadable { .. } | WatermarkError::TransparentJpeg,
+            WatermarkError::Unreadable { .. }
+            | WatermarkError::TransparentJpeg
+            | WatermarkError::SeveralFrames,
         ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
         ServiceError::UnknownOriginal { .. } | ServiceError::UnreadableOriginal { .. } => {
             (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal)

@@ -104,8 +104,9 @@ fn parse<T: FromStr<Err: Display>>(
 /// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
 /// Responds with 400 if the keys cannot be sealed.
 ///
-/// A node whose files are missing may have lost the cluster's secret too. It then seals the keys
-/// with `X-Backup-Secret`, if that has at least 16 bytes. All other nodes ignore the header.
+/// The watermark keys are sealed with `X-Backup-Secret`, which has at least 16 bytes. Without that
+/// header, they are sealed with the node's secret file if that is outside its data directory.
+/// Otherwise whoever has the backup can use them.
 #[utoipa::path(
     get, path = "/admin/backup", tag = "Admin",
     params(ReadQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
@@ -119,7 +120,9 @@ pub async fn export(
     query: ReadQuery,
     permit: ConnPermit,
 ) -> HttpResult {
-    let secret = headers.get(BACKUP_SECRET).and_then(|it| ClusterSecret::from_bytes(it.as_bytes()));
+    let too_short = || HttpError::BadRequest("X-Backup-Secret needs at least 16 bytes".into());
+    let secret = headers.get(BACKUP_SECRET).map(|it| ClusterSecret::from_bytes(it.as_bytes()));
+    let secret = secret.map(|secret| secret.ok_or_else(too_short)).transpose()?;
     let mut chunks = service.export(query.consistency, secret).await?;
     let by = by.as_ref().map(TokenName::as_str);
     tracing::info!(source = %conn.client.ip(), by, "handing out a backup");

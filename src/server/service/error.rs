@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use std::io;
 
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{InvalidRecord, KeyId};
 use stegcluster_api::trace::ORIGINAL_ADVICE;
@@ -55,6 +56,12 @@ impl From<io::Error> for ProgramError {
 pub enum ServiceError {
     #[error("this node makes no record: {0}")]
     Quota(QuotaError),
+    #[error(
+        "this cluster is a trial whose ledger is deleted when it stops, so it marks no copies. Stop \
+         it, and {}. If your own node runs already, leave out --servers and STEGCLUSTER_SERVERS",
+        Step::StartOwnNode
+    )]
+    TemporaryLedger,
     #[error(transparent)]
     Scheduler(#[from] SchedulerError),
     #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
@@ -72,10 +79,9 @@ pub enum ServiceError {
     #[error(transparent)]
     Program(#[from] ProgramError),
     #[error(
-        "the file with the cluster's secret is missing or has changed ({cause}), and a backup \
-         needs that secret to encrypt the watermark keys. If the whole data directory is gone, do \
-         not restart: run `stegcluster backup create` on this node's machine. Otherwise put the \
-         file back, or restart all nodes with a new --cluster-secret-file"
+        "a backup would need a secret that is no longer in its file: {cause}. Put the file back, or \
+         restart all nodes with a new --cluster-secret-file. Or give `stegcluster backup create` a \
+         --cluster-secret-file of its own"
     )]
     SecretFileChanged { cause: String },
     #[error(transparent)]

@@ -13,6 +13,7 @@ use stegcluster_api::record::KeyId;
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_cluster::watermark_key::WatermarkKey;
+use stegcluster_platform::auth::ClusterSecret;
 
 use super::{Result, Service, ServiceError};
 
@@ -73,7 +74,11 @@ impl Service {
         if !request.sealed.is_empty() {
             let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, &secret);
             let secrets = self.deps().secret.secrets();
-            keys = secrets.into_iter().find_map(open).ok_or(ServiceError::WrongSecret)?;
+            keys = secrets
+                .into_iter()
+                .chain([ClusterSecret::public()])
+                .find_map(open)
+                .ok_or(ServiceError::WrongSecret)?;
         }
         for key in &request.plain {
             keys.push(WatermarkKey::try_from(key.clone())?);

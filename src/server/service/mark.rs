@@ -30,11 +30,9 @@ use super::upload::InspectedImage;
 use super::{ResponseForm, Result, Service, ServiceError, cost};
 use crate::scheduler::{Reservation, SchedulerError};
 
-const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
-    and nobody can trace this copy. For copies that you send out, start the cluster with --data-dir, which keeps its ledger";
 const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
     traced without it. Run `stegcluster backup create --out FILE` on its machine, and again after new \
-    copies. Keep that file elsewhere, together with the node's secret, which that command names";
+    copies. Keep that file on another disk";
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -108,6 +106,9 @@ impl Service {
     /// outcome is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, response_form, by } = request;
+        if self.status().temporary {
+            return Err(ServiceError::TemporaryLedger);
+        }
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         // This also catches up with the leader. The stale reads below rely on that.
         let key = self.active_watermark_key().await?;
@@ -145,9 +146,7 @@ impl Service {
         let mut warnings: Vec<Warning> =
             parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
-        if self.status().temporary {
-            warnings.push(Warning::new("temporary_ledger", TEMPORARY_LEDGER));
-        } else if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
+        if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
             warnings.push(Warning::new("only_ledger", ONLY_LEDGER));
         }
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
@@ -524,15 +523,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_first_copy_of_a_lasting_single_node_asks_for_a_backup() {
+    async fn temporary_cluster_marks_nothing() {
         let image = Bytes::from_static(stegcluster_stego::default_cover());
-        for (members, temporary, expected) in [(1, false, 1), (1, true, 0), (2, false, 0)] {
+        let fixture = TestService::new();
+        fixture.status.send_modify(|status| Arc::make_mut(status).temporary = true);
+        let marked = mark(&fixture, "a", &image, "anna").await;
+        assert!(matches!(marked, Err(ServiceError::TemporaryLedger)));
+    }
+
+    #[tokio::test]
+    async fn only_the_first_copy_of_a_single_node_asks_for_a_backup() {
+        let image = Bytes::from_static(stegcluster_stego::default_cover());
+        for (members, expected) in [(1, 1), (2, 0)] {
             let fixture = TestService::new();
             fixture.set_leader(Some("n1"));
             fixture.status.send_modify(|status| {
                 let status = Arc::make_mut(status);
                 status.nodes = vec![status.nodes[0].clone(); members];
-                status.temporary = temporary;
             });
             let (anna, bob) = tokio::join!(
                 mark(&fixture, "a", &image, "anna"),

@@ -143,7 +143,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let cluster = args.servers.cluster()?;
+    let cluster = args.servers.ledger_cluster()?;
     let servers = cluster.watermark_servers()?;
     let client = watermark_client(servers.clone());
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };

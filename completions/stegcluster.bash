@@ -141,7 +141,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__backup__subcmd__create)
-            opts="-o -f -h --servers --config --token-file --ca --out --force --stale --json --help"
+            opts="-o -f -h --servers --config --token-file --ca --out --force --stale --cluster-secret-file --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -168,6 +168,10 @@ _stegcluster() {
                     return 0
                     ;;
                 -o)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --cluster-secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -235,7 +239,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__bench)
-            opts="-h --config --token-file --ca --local --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --mode --no-retry --cover --secret --secret-bytes --method --passphrase-file --json --report --server-list --servers --help"
+            opts="-h --config --token-file --ca --local --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --mode --no-retry --cover --secret --secret-bytes --method --passphrase-file --json --report --force --server-list --servers --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -411,7 +415,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-y -v -h --servers --config --token-file --ca --local --keep --yes --allow-outage --verbose --iterations --faults --clients --json --report --help"
+            opts="-y -v -h --servers --config --token-file --ca --local --keep --yes --allow-outage --verbose --iterations --faults --clients --json --report --force --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -26,7 +26,7 @@ pub(super) const HEAD_RADIUS_MAX: usize = 112;
 /// The band's width and height are multiples of this.
 pub(super) const BAND_UNIT: usize = 4;
 /// The lowest frequencies are the most visible, so the body begins at this fraction of the band.
-const BAND_START_DIVISOR: usize = 8;
+const BAND_START_DIVISOR: u64 = 8;
 /// What the body has in addition to the packed secret: a tag, and a byte of flags.
 pub(super) const OVERHEAD_BYTES: usize = TAG_BYTES + 1;
 const BODY_BYTES_MAX: usize = ROBUST_BYTES_MAX as usize + OVERHEAD_BYTES;
@@ -116,14 +116,16 @@ impl Section {
     /// Returns the section of the body, or `None` if `head` describes an impossible one.
     pub fn body(master: &MasterKey, head: &Head, head_section: &Self) -> Option<Self> {
         let mut keystream = Keystream::new(&master.expand(b"robust body", &head.encode()));
+        // These squares need more than the 32 bits of WebAssembly's `usize`.
+        let square = |a: usize, b: usize| (a as u64 * b as u64).pow(2);
         let Size { width, height } = head.band;
-        let outer = (width * height).pow(2);
+        let outer = square(width, height);
         let ring = outer / BAND_START_DIVISOR.pow(2)..outer;
         let mut is_taken = vec![[false; HEAD_RADIUS_MAX]; HEAD_RADIUS_MAX];
         head_section.carriers.iter().for_each(|it| is_taken[it.v][it.u] = true);
         let mut candidates = frequencies(head.band, |u, v| {
             let is_free = u.max(v) >= HEAD_RADIUS_MAX || !is_taken[v][u];
-            is_free && ring.contains(&((u * height).pow(2) + (v * width).pow(2)))
+            is_free && ring.contains(&(square(u, height) + square(v, width)))
         });
         let bytes = usize::from(head.body_bytes);
         let count = bytes * CODE_BITS_PER_BYTE;

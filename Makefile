@@ -117,7 +117,7 @@ static: ## Build the static binary for one processor; ARCH=aarch64 builds for ar
 	@$(SETUP) static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
 	@$(WITH_READER) $(HUGE_PAGES) $(WITH_RUST) ./packaging/scripts/with-target.sh $(STATIC_TARGET) ./packaging/scripts/static.sh $(ARCH)
 
-reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
+reader: ## Build target/stegcluster-reader.html, which hides and extracts a secret in a browser
 	@$(SETUP) python
 	$(WITH_RUST) python3 -B packaging/scripts/reader.py $(TARGET_DIR)
 
@@ -164,8 +164,8 @@ audit: ## Look for known vulnerabilities of dependencies; needs the network
 bench-links: $(BUILD_BINARY) ## Compare the failover with that of etcd, as in the README
 	benches/system/cluster/links.py $(BINARY) $(LINKS)
 
-bench-class: $(BUILD_BINARY) ## Play the guide's demonstration before 30 tabs and ten phones that embed in PHOTO=FILE
-	benches/system/cluster/classroom.py $(BINARY) $(or $(PHOTO),$(error PHOTO=FILE names a JPEG from a phone))
+bench-class: $(BUILD_BINARY) ## Play the guide's demonstration before 30 tabs and ten phones that fetch the reader
+	benches/system/cluster/classroom.py $(BINARY)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm
 # and libmagic.

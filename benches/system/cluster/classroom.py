@@ -5,9 +5,9 @@ Three laptops run the nodes, and ten phones are the audience. `bench --clients 2
 
   alone     Nobody watches.
   tabs      The phones have 30 tabs of the dashboard, each with an event stream to every node.
-  class     The same. Meanwhile each phone embeds a message in PHOTO as the Embed form does, and the leader is killed.
+  class     The same. Meanwhile each phone fetches the reader, to which Embed leads it, and the leader is killed.
 
-Prints a Markdown table. Exits with 1 if a request of `bench` fails, if a phone gets no image, or if the tabs take more
+Prints a Markdown table. Exits with 1 if a request of `bench` fails, if a phone gets no reader, or if the tabs take more
 than 30 % of the rate of `bench`.
 
 Needs Linux, util-linux, iproute2, and access to /dev/net/tun.
@@ -16,10 +16,10 @@ Needs Linux, util-linux, iproute2, and access to /dev/net/tun.
 import argparse
 import concurrent.futures
 import contextlib
+import gzip
 import http.client
 import json
 import os
-import pathlib
 import re
 import subprocess
 import tempfile
@@ -28,7 +28,7 @@ import time
 
 from links import LINKS
 from network import Network, enter_private_network, prepare_for_hosts
-from nodes import Node, encode_form, fetch
+from nodes import Node, fetch
 
 LAPTOPS = 3
 PHONES = 10
@@ -37,10 +37,10 @@ PORT = 8081
 RATE_SHARE_MIN = 0.7
 READY_TIMEOUT_S = 30
 IDLE_S = 10
-# The leader is killed this long after the phones have begun, while they still upload.
-KILL_AFTER_S = 10
+# The leader is killed this long after the phones have begun, while they still download.
+KILL_AFTER_S = 2
 RECONNECT_S = 2
-UPLOAD_TIMEOUT_S = 300
+DOWNLOAD_TIMEOUT_S = 300
 REQUEST_ERRORS = (OSError, http.client.HTTPException)
 
 
@@ -79,7 +79,7 @@ def wait_healthy(laptops):
 def connect(phone, laptop):
     with contextlib.closing(http.client.HTTPConnection(laptop.host.address, PORT)) as connection:
         connection.sock = phone.socket()
-        connection.sock.settimeout(UPLOAD_TIMEOUT_S)
+        connection.sock.settimeout(DOWNLOAD_TIMEOUT_S)
         connection.sock.connect((laptop.host.address, PORT))
         yield connection
 
@@ -94,26 +94,20 @@ def follow_events(phone, laptop):
         time.sleep(RECONNECT_S)
 
 
-def post(connection, route, fields):
-    content_type, body = encode_form(fields)
-    connection.request("POST", f"/api/v1/{route}", body, {"Content-Type": content_type, "Accept": "application/json"})
-    response = connection.getresponse()
-    body = response.read()
-    if response.status != 200:
-        raise SystemExit(f"a phone's {route} got {response.status}: {body[:200]}")
-    return json.loads(body)
-
-
-def embed(phone, laptops, photo):
-    """Embeds on the first laptop, and on the second if that connection fails. Returns the seconds and the attempts."""
+def fetch_reader(phone, laptops):
+    """Fetches the reader from the first laptop, and from the second if that connection fails. Returns the seconds and
+    the attempts."""
     started = time.monotonic()
-    fields = {"file": b"meet at noon", "cover": photo, "changes": b"true"}
     for attempt, laptop in enumerate(laptops[:2], 1):
         with contextlib.suppress(*REQUEST_ERRORS), connect(phone, laptop) as connection:
-            post(connection, "capacity", {"cover": photo})
-            if post(connection, "embed", fields)["stego_image_b64"]:
+            connection.request("GET", "/page/stegcluster-reader.html", headers={"Accept-Encoding": "gzip"})
+            response = connection.getresponse()
+            body = response.read()
+            if response.status != 200:
+                raise SystemExit(f"a phone got {response.status} for the reader: {body[:200]}")
+            if gzip.decompress(body).endswith(b"</html>\n"):
                 return time.monotonic() - started, attempt
-    raise SystemExit(f"the phone {phone.address} got no image")
+    raise SystemExit(f"the phone {phone.address} got no reader")
 
 
 def idle_mbit_s(network):
@@ -128,7 +122,7 @@ def bench(laptop):
     return report["throughput_rps"], report["failed"]
 
 
-def play(binary, photo, directory):
+def play(binary, directory):
     """Returns true if all targets are met."""
     network = Network(1, LAPTOPS + PHONES, LINKS["hotspot"])
     laptops = [Laptop(f"n{number}", directory, host, binary) for number, host in enumerate(network.hosts[:LAPTOPS], 1)]
@@ -151,14 +145,14 @@ def play(binary, photo, directory):
 
     with concurrent.futures.ThreadPoolExecutor(PHONES + 1) as pool:
         load = pool.submit(bench, teacher)
-        embeds = []
+        downloads = []
         for number, phone in enumerate(phones):
             first = number % LAPTOPS
-            embeds.append(pool.submit(embed, phone, laptops[first:] + laptops[:first], photo))
+            downloads.append(pool.submit(fetch_reader, phone, laptops[first:] + laptops[:first]))
         time.sleep(KILL_AFTER_S)
         failover = teacher.run("kill-leader", "--wait")
         runs["class"] = load.result()
-        seconds, attempts = zip(*(future.result() for future in embeds), strict=True)
+        seconds, attempts = zip(*(future.result() for future in downloads), strict=True)
 
     alone_rate = runs["alone"][0]
     print("| run | requests of `bench` per second | share of the first run | failed |\n|---|---|---|---|")
@@ -166,21 +160,19 @@ def play(binary, photo, directory):
         print(f"| {name} | {rate:.0f} | {rate / alone_rate:.2f} | {failed} |")
     print(f"\nAn idle tab took {tab_mbit_s:.2f} Mbit/s.")
     print(f"The new leader was elected after {failover['elected_ms']:.0f} ms.")
-    print(f"All {PHONES} phones got their image, after {min(seconds):.0f} to {max(seconds):.0f} s.")
-    print(f"{sum(attempts) - PHONES} of them sent their photo again.")
+    print(f"All {PHONES} phones got the reader, after {min(seconds):.0f} to {max(seconds):.0f} s.")
+    print(f"{sum(attempts) - PHONES} of them asked a second laptop.")
     return runs["tabs"][0] >= RATE_SHARE_MIN * alone_rate and not any(failed for _, failed in runs.values())
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", metavar="BINARY", type=os.path.abspath, help="an optimised stegcluster")
-    parser.add_argument("photo", metavar="PHOTO", type=pathlib.Path, help="a JPEG from a phone")
+    parser.add_argument("binary", metavar="BINARY", type=os.path.abspath, help="an optimised stegcluster, with the reader")
     arguments = parser.parse_args()
-    photo = arguments.photo.read_bytes()
     enter_private_network()
     prepare_for_hosts()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        raise SystemExit(0 if play(arguments.binary, photo, directory) else 1)
+        raise SystemExit(0 if play(arguments.binary, directory) else 1)
 
 
 if __name__ == "__main__":

@@ -69,8 +69,9 @@ pub enum StegoError {
     RobustNeedsPassphrase,
     /// The passphrase of a robust embed is too weak for its constant salt.
     #[error(
-        "this passphrase is too easy to guess for a robust secret, because one list of guesses \
-         attacks all such images; use five random words, or a generated passphrase"
+        "this passphrase is too easy to guess for an image that goes through a messenger, because \
+         one list of guesses attacks all such images; use five random words, or a generated \
+         passphrase"
     )]
     GuessablePassphrase,
     /// A robust embed has parameters that only the other methods take.

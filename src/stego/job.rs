@@ -3,7 +3,10 @@
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_types::{Digest, EmbedSummary, Format, Method};
 
+use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::Result;
+use crate::method::robust;
+use crate::payload::compress;
 use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robust, method_for};
 
 /// Which kind of stego image a job makes.
@@ -31,6 +34,28 @@ pub struct EmbedJob {
     /// The method that [`Codec::run`] uses.
     pub method: Method,
     kind: EmbedKind,
+}
+
+impl EmbedJob {
+    /// Checks that the secret fits, without decoding the cover, and returns the cover's capacity in
+    /// bytes. A robust secret that passes may still be too large for a cover with little texture.
+    ///
+    /// # Errors
+    /// Those that [`Codec::run`] gives for the secret's size and for the cover's header.
+    pub fn check_size(&self, params: &EmbedParams<'_>) -> Result<u64> {
+        params.check_secret_size()?;
+        let cover = params.cover.open()?;
+        if self.kind == EmbedKind::Robust {
+            let (_, capacity_bytes) = robust::pack(params, &cover.shape())?;
+            return Ok(capacity_bytes);
+        }
+        let shape = cover.upright_shape();
+        let plan = EmbedPlan::new(Some(self.method), params.bits, params.passphrase.is_some())?;
+        let capacity = Capacity::new(&shape, &plan);
+        let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
+        capacity.check(packed.bytes.len(), &shape, &plan)?;
+        Ok(plan.capacity_row(&shape).capacity_bytes)
+    }
 }
 
 /// The result of an [`EmbedJob`].

@@ -32,8 +32,6 @@
 //! ```
 
 #![warn(missing_docs)]
-// The full build finds unused code.
-#![cfg_attr(not(feature = "native"), allow(dead_code, unused_imports))]
 
 mod cache;
 mod capacity;
@@ -44,7 +42,6 @@ mod error;
 mod extract;
 #[doc(hidden)]
 pub mod fuzzing;
-#[cfg(feature = "native")]
 mod job;
 pub mod limits;
 mod method;
@@ -67,7 +64,7 @@ pub use stegcluster_imaging::metadata::MetadataPolicy;
 pub use stegcluster_imaging::subprocess;
 pub use stegcluster_types::{
     CapacityResponse, CoverInfo, Digest, Format, Method, MethodCapacity, OutputFormat, PdqHash,
-    RobustCapacity,
+    RobustCapacity, Warning,
 };
 
 pub use self::changes::{ChangeMap, changes};
@@ -76,9 +73,7 @@ pub use self::enlarge::{
     fit, steps_between,
 };
 pub use self::error::StegoError;
-#[cfg(feature = "native")]
 pub use self::job::{EmbedJob, EmbedKind, EmbedOutcome};
-#[cfg(feature = "native")]
 pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, output_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};
@@ -135,6 +130,14 @@ impl EmbedParams<'_> {
     /// open payload, nor the changes to a public cover.
     fn keeps_structure(&self) -> bool {
         self.passphrase.is_some() && !self.is_common
+    }
+
+    fn check_secret_size(&self) -> Result<()> {
+        let bytes = self.secret.len() as u64;
+        if bytes > limits::SECRET_BYTES_MAX {
+            return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
+        }
+        Ok(())
     }
 }
 
@@ -195,7 +198,6 @@ impl Codec {
     /// # Errors
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
-    #[cfg(feature = "native")]
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
         let cover = match self.probe_cached(&params.cover) {
             Some(cover) => cover,
@@ -211,10 +213,7 @@ impl Codec {
         params: &EmbedParams<'_>,
         padding: Option<&Padding>,
     ) -> Result<StegoImage> {
-        let bytes = params.secret.len() as u64;
-        if bytes > limits::SECRET_BYTES_MAX {
-            return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
-        }
+        params.check_secret_size()?;
         let encrypted = params.passphrase.is_some();
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {

@@ -12,7 +12,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("types", &[IMAGE_CODE, NODE_CODE, &["stegcluster-fft"]]),
     ("imaging", &[NODE_CODE, &["stegcluster-stego", "stegcluster-watermark"]]),
     ("stego", &[NODE_CODE, &["stegcluster-watermark"]]),
-    ("reader", &[NODE_CODE, &["rustix", "libwebp-sys", "re_rav1d", "zxcvbn"]]),
+    ("reader", &[NODE_CODE, &["rustix", "libwebp-sys", "re_rav1d"]]),
     ("fft", &[IMAGE_CODE, NODE_CODE, &["stegcluster-types"]]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),

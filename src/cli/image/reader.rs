@@ -1,4 +1,4 @@
-//! `stegcluster reader`: writes the web page that extracts secrets in a browser.
+//! `stegcluster reader`: writes the web page that hides and extracts secrets in a browser.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,11 @@ use crate::exit;
 use crate::output;
 use crate::output::destination::Destination;
 
-/// Write a web page that extracts hidden files in a browser
+/// Write a web page that hides and extracts files in a browser
 ///
-/// With this page, somebody who gets an image from `embed` can extract the hidden file without
-/// installing stegcluster. The page is one HTML file. It works without a network, and sends
-/// nothing. Send it along with the image, or put it on any web server.
+/// With this page, anybody can extract a hidden file, or hide one in a photo, without installing
+/// stegcluster. The page is one HTML file. It works without a network, and sends nothing. Send it
+/// along with an image from `embed`, or put it on any web server.
 ///
 /// An iPhone does not run the scripts of a saved HTML file. For an iPhone, put the page on a web
 /// server, and send the link.

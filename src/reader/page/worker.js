@@ -1,8 +1,6 @@
-// Extracts one secret, so that the page never freezes. `../main.rs` describes the program's fields.
+// Runs one job, so that the page never freezes. `../main.rs` describes the program's fields.
 // The page ends the worker afterwards, which frees its memory, and the key with it.
 
-/** The failures after which the browser may still decode the image. */
-const UNDECODED = ["unreadable", "corrupt"];
 /** A larger canvas would take more than 256 MB. */
 const CANVAS_PIXELS_MAX = 64_000_000;
 
@@ -44,7 +42,11 @@ function run(module, input) {
     },
   };
   const imports = WebAssembly.Module.imports(module).map(({ name }) => [name, calls[name] ?? (() => ERRNO_NOSYS)]);
-  const instance = new WebAssembly.Instance(module, { wasi_snapshot_preview1: Object.fromEntries(imports) });
+  const instance = new WebAssembly.Instance(module, {
+    wasi_snapshot_preview1: Object.fromEntries(imports),
+    // The judge of passphrases counts the present year as easy to guess.
+    zxcvbn: { unix_time_milliseconds_imported: () => BigInt(Date.now()) },
+  });
   instance.exports._start();
   return new Blob(output);
 }
@@ -65,35 +67,43 @@ async function splitFields(blob) {
   return fields;
 }
 
-self.onmessage = async ({ data: { module, image, key } }) => {
-  const text = (bytes) => new TextDecoder().decode(bytes);
-  const extract = async (file) => {
-    try {
-      const input = await joinFields([new Blob([image.name]), file, ...(key ? [key] : [])]);
-      const [first, mime, isWeak, bytes] = await splitFields(run(module, input));
-      if (!bytes) return { failure: text(first) };
-      return { secret: { bytes, name: text(first), mime: text(mime), hasWeakKey: isWeak[0] === 1 } };
-    } catch (error) {
-      return { failure: error instanceof DOMException ? "fileGone" : "stopped" };
-    }
-  };
-  let result = await extract(image);
-  const png = UNDECODED.includes(result.failure) && (await decodeToPng(image));
-  if (png) {
-    const second = await extract(png);
-    // A browser also shows what is left of a corrupt file.
-    if (second.secret || result.failure !== "corrupt") result = second;
+/** Returns the program's response. Its `content` is the secret or the stego image. */
+async function respond(module, request, files) {
+  try {
+    const input = await joinFields([new Blob([JSON.stringify(request)]), ...files]);
+    const [response, content] = await splitFields(run(module, input));
+    return { ...JSON.parse(new TextDecoder().decode(response)), content };
+  } catch (error) {
+    return { failure: error instanceof DOMException ? "fileGone" : "stopped" };
   }
-  postMessage(result, result.secret ? [result.secret.bytes.buffer] : []);
+}
+
+/** Like `respond`, but lets the browser decode an image that the program cannot. */
+async function respondToAnyImage(module, request, files) {
+  const first = await respond(module, request, files);
+  const embedOptions = request.embed ?? request.check;
+  // A browser also shows what is left of a corrupt file. That may hold a secret, but is no cover.
+  const mayDecode = first.failure === "unreadable" || (first.failure === "corrupt" && !embedOptions);
+  // A secret is in the samples as they are stored. A cover must keep its look without its profile.
+  const png = mayDecode && (await decodeToPng(files[0], embedOptions ? "default" : "none"));
+  if (!png) return first;
+  if (embedOptions) embedOptions.is_decoded = true;
+  const second = await respond(module, request, [png, ...files.slice(1)]);
+  return second.failure && first.failure === "corrupt" ? first : second;
+}
+
+self.onmessage = async ({ data: { module, packed, request, files } }) => {
+  const response = packed ? { content: new Uint8Array(await run(module, packed).arrayBuffer()) } : await respondToAnyImage(module, request, files);
+  postMessage(response, response.content ? [response.content.buffer] : []);
 };
 
 /**
  * Lets the browser decode a format that the module lacks, such as AVIF or HEIC. Returns null if it
  * cannot.
  */
-async function decodeToPng(file) {
+async function decodeToPng(file, colorSpaceConversion) {
   try {
-    const bitmap = await createImageBitmap(file, { colorSpaceConversion: "none" });
+    const bitmap = await createImageBitmap(file, { colorSpaceConversion });
     if (bitmap.width * bitmap.height > CANVAS_PIXELS_MAX) return null;
     const canvas = new OffscreenCanvas(bitmap.width, bitmap.height);
     canvas.getContext("2d").drawImage(bitmap, 0, 0);

@@ -10,6 +10,5 @@ pub(crate) mod keys;
 pub(crate) mod mime;
 mod normalise;
 pub(crate) mod phase1;
-#[cfg(feature = "native")]
 mod strength;
 pub(crate) mod warning;

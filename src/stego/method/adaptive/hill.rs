@@ -120,7 +120,8 @@ impl SlidingWindow {
     }
 
     /// Adds image row `y` to the window. `slot` selects the row buffer to store it in.
-    #[inline(always)]
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn add_row(&mut self, samples: &[u8], y: usize, slot: usize) {
         let row = self.row;
         let colours = self.colours;
@@ -136,12 +137,12 @@ impl SlidingWindow {
         let inverse = &mut self.inverses[slot][..row];
         let columns = &mut self.columns[RADIUS * colours..][..row];
         for i in 0..row {
-            let sum = left[i] + middle[i] + right[i];
+            let sum = left[i].wrapping_add(middle[i]).wrapping_add(right[i]);
             // Adding 2^23 moves the integer part into the low bits of the float. This is faster
             // than a conversion with range checks.
             let quotient = (ONE / f32::from(sum.max(1)) + 8_388_608.0).to_bits() & 0x7f_ffff;
             inverse[i] = if sum == 0 { FLAT } else { quotient };
-            columns[i] += inverse[i];
+            columns[i] = columns[i].wrapping_add(inverse[i]);
         }
     }
 
@@ -166,23 +167,26 @@ impl SlidingWindow {
         let right = &self.diffs[2 * colours..][..row];
         let sums = &mut self.sums[colours..][..row];
         for i in 0..row {
-            sums[i] += (left[i] - 2 * middle[i] + right[i]).unsigned_abs();
+            let residual = left[i].wrapping_add(right[i]).wrapping_sub(middle[i].wrapping_mul(2));
+            sums[i] = sums[i].wrapping_add(residual.unsigned_abs());
         }
     }
 
     /// Removes the row at `slot` from the window.
-    #[inline(always)]
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn remove_row(&mut self, slot: usize) {
         let inverse = &self.inverses[slot][..self.row];
         let columns = &mut self.columns[RADIUS * self.colours..][..self.row];
         for (column, inverse) in columns.iter_mut().zip(inverse) {
-            *column -= inverse;
+            *column = column.wrapping_sub(*inverse);
         }
     }
 
     /// Writes the average of the window to `out`, as the costs of its middle row. Each sum of
     /// fifteen values takes only six additions, because sums of two, four and eight are shared.
-    #[inline(always)]
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn average(&mut self, out: &mut [u16]) {
         let row = self.row;
         let colours = self.colours;
@@ -195,7 +199,8 @@ impl SlidingWindow {
         let pairs = &self.pairs[12 * colours..][..row];
         let single = &self.columns[14 * colours..][..row];
         for i in 0..row {
-            let sum = eights[i] + fours[i] + pairs[i] + single[i];
+            let sum =
+                eights[i].wrapping_add(fours[i]).wrapping_add(pairs[i]).wrapping_add(single[i]);
             out[i] = (sum >> SHIFT).clamp(1, u32::from(BLANK_COST)) as u16;
         }
     }

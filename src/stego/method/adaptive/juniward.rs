@@ -170,7 +170,8 @@ fn pad_symmetric(samples: &[f32], line: &mut [f32]) {
 }
 
 /// Filters a row of samples horizontally.
-#[inline(always)]
+#[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+#[cfg_attr(target_arch = "wasm32", inline(never))]
 fn filter_row<S: Simd>(simd: S, line: &[f32], low: &mut [f32], high: &mut [f32]) {
     let row = low.len();
     let taps: [&[S::f32s]; TAPS] =
@@ -197,7 +198,8 @@ fn add_product<S: Simd>(simd: S, sum: S::f32s, a: S::f32s, b: f32) -> S::f32s {
 }
 
 /// Filters vertically, and writes `1 / (|coefficient| + SIGMA)` for one row of each subband.
-#[inline(always)]
+#[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+#[cfg_attr(target_arch = "wasm32", inline(never))]
 fn compute_weights<S: Simd>(simd: S, low: &[Vec<f32>], high: &[Vec<f32>], out: [&mut [f32]; 3]) {
     let low: [&[S::f32s]; TAPS] = std::array::from_fn(|tap| S::as_simd_f32s(&low[tap]).0);
     let high: [&[S::f32s]; TAPS] = std::array::from_fn(|tap| S::as_simd_f32s(&high[tap]).0);
@@ -252,7 +254,8 @@ impl CostSums {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn sum_columns<S: Simd>(&mut self, simd: S, weights: &[Vec<Vec<f32>>; 3]) {
         let [low_high, high_low, high_high]: [[&[S::f32s]; SUPPORT]; 3] =
             std::array::from_fn(|band| {
@@ -282,7 +285,8 @@ impl CostSums {
     }
 
     /// Writes the costs of a row of blocks.
-    #[inline(always)]
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn sum_rows(&self, costs: &mut [u16]) {
         for (index, costs) in costs.as_chunks_mut::<{ MODES.len() }>().0.iter_mut().enumerate() {
             let mut sums = [[0.0_f32; 8]; FREQS];

@@ -1,7 +1,9 @@
 //! SIMD operations on 32 bytes for the Viterbi search.
 //!
-//! The AVX2 implementation is five times as fast as the portable one. `pulp` detects AVX2 at run
-//! time; most x86-64 CPUs since 2013 have it.
+//! `pulp` detects AVX2 at run time; most x86-64 CPUs since 2013 have it. Elsewhere, `wide` uses the
+//! vector instructions that the build's target has.
+
+use wide::u8x32;
 
 /// Number of trellises that run side by side.
 pub(crate) const LANES: usize = 32;
@@ -24,46 +26,46 @@ pub(super) trait LaneOps: Copy {
     fn or(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
 }
 
-/// The fallback for CPUs without AVX2.
+/// The implementation for CPUs without AVX2, and for WebAssembly.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PortableOps;
 
 impl LaneOps for PortableOps {
-    type Vector = Lanes;
+    type Vector = u8x32;
 
     #[inline(always)]
-    fn load(self, lanes: &Lanes) -> Lanes {
-        *lanes
+    fn load(self, lanes: &Lanes) -> u8x32 {
+        u8x32::from_array(*lanes)
     }
 
     #[inline(always)]
-    fn store(self, vector: Lanes, lanes: &mut Lanes) {
-        *lanes = vector;
+    fn store(self, vector: u8x32, lanes: &mut Lanes) {
+        *lanes = vector.to_array();
     }
 
     #[inline(always)]
-    fn splat(self, byte: u8) -> Lanes {
-        [byte; LANES]
+    fn splat(self, byte: u8) -> u8x32 {
+        u8x32::splat(byte)
     }
 
     #[inline(always)]
-    fn add(self, a: Lanes, b: Lanes) -> Lanes {
-        std::array::from_fn(|lane| a[lane].saturating_add(b[lane]))
+    fn add(self, a: u8x32, b: u8x32) -> u8x32 {
+        a.saturating_add(b)
     }
 
     #[inline(always)]
-    fn min(self, a: Lanes, b: Lanes) -> Lanes {
-        std::array::from_fn(|lane| a[lane].min(b[lane]))
+    fn min(self, a: u8x32, b: u8x32) -> u8x32 {
+        a.min(b)
     }
 
     #[inline(always)]
-    fn mask_if_ne(self, a: Lanes, b: Lanes, mask: Lanes) -> Lanes {
-        std::array::from_fn(|lane| if a[lane] == b[lane] { 0 } else { mask[lane] })
+    fn mask_if_ne(self, a: u8x32, b: u8x32, mask: u8x32) -> u8x32 {
+        mask & !a.simd_eq(b)
     }
 
     #[inline(always)]
-    fn or(self, a: Lanes, b: Lanes) -> Lanes {
-        std::array::from_fn(|lane| a[lane] | b[lane])
+    fn or(self, a: u8x32, b: u8x32) -> u8x32 {
+        a | b
     }
 }
 

@@ -8,6 +8,10 @@
 //!
 //! The number of cells for the head depends only on the image size. The body is spread evenly over
 //! all other cells. Extraction needs only the key and the LSBs, not the costs.
+//!
+//! The hot loops are written for the reader too. A browser switches to optimised code only when a
+//! function is called again, so the work on one row or one group is not inlined there. And the
+//! reader checks for overflows, which prevents vectorisation, so bounded arithmetic is `wrapping`.
 
 mod cells;
 mod hill;
@@ -253,7 +257,7 @@ impl CostScale {
         // `COST_MAX` anyway.
         let max = (u32::from(COST_MAX + 1) << 16).div_ceil(self.factor);
         let value = |(&lsb, &cost): (&u8, &u16)| {
-            let steps = (u32::from(cost).min(max) * self.factor) >> 16;
+            let steps = u32::from(cost).min(max).wrapping_mul(self.factor) >> 16;
             let steps = steps.clamp(1, u32::from(COST_MAX)) as u8;
             let steps = if cost >= wet_cost_min { WET_STEPS } else { steps };
             steps << 1 | lsb & 1
@@ -319,6 +323,7 @@ impl StcEncoder {
         Some(())
     }
 
+    #[inline(never)]
     fn write_group(
         &mut self,
         row_cells: &[usize],

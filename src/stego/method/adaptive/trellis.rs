@@ -392,7 +392,7 @@ fn prune(weights: &mut [Lanes; STATES], word: u32) {
     let (low, high) = halves(weights);
     for costs in low {
         for lane in 0..LANES {
-            costs[lane] -= min[lane];
+            costs[lane] = costs[lane].wrapping_sub(min[lane]);
         }
     }
     high.fill([UNREACHABLE; LANES]);

@@ -15,7 +15,11 @@ use crate::error::Result;
 /// The lowest JPEG quality that a robust secret must survive.
 const JPEG: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality: 60 };
 /// A little below the promised 75, because a messenger's other settings differ from ours.
-const WEBP: LossyEncoder = LossyEncoder { format: LossyFormat::WebP, quality: 70 };
+#[cfg(feature = "native")]
+const SECOND: LossyEncoder = LossyEncoder { format: LossyFormat::WebP, quality: 70 };
+/// The WebP encoder is C code, which WebAssembly lacks. A coarse JPEG takes its place.
+#[cfg(not(feature = "native"))]
+const SECOND: LossyEncoder = LossyEncoder { format: LossyFormat::Jpeg, quality: 50 };
 
 /// Two messengers in a row. The second one scales to the frame.
 pub(super) struct Route {
@@ -26,7 +30,7 @@ pub(super) struct Route {
 
 /// The hardest routes that a robust secret must survive.
 pub(super) const ROUTES: [Route; 2] =
-    [Route { encoder: JPEG, first_side: 1600 }, Route { encoder: WEBP, first_side: 1280 }];
+    [Route { encoder: JPEG, first_side: 1600 }, Route { encoder: SECOND, first_side: 1280 }];
 
 impl Route {
     /// Returns an 8-bit grey image after both messengers.

@@ -35,7 +35,7 @@ use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret}
 use crate::payload::keys::{MasterKey, Passphrase};
 use crate::payload::warning::ExtractWarning;
 use crate::warning::{EmbedWarning, warnings};
-use crate::{EmbedParams, StegoImage, limits};
+use crate::{EmbedParams, StegoImage};
 
 /// A stronger change (a PSNR of 28 dB) spoils any image, so the cover is rejected.
 const POWER_MAX: f32 = 103.0;
@@ -54,9 +54,9 @@ const TEXT_POWER_FACTOR: f32 = 3.0;
 /// The number of sizes that [`robust_capacity`] tries for each limit.
 const CAPACITY_TRIALS: usize = 5;
 
-/// Embeds a secret of up to [`limits::ROBUST_BYTES_MAX`] bytes so that it survives scaling to 1,080
-/// pixels and two recompressions. It does not survive cropping, and steganalysis can detect it.
-/// [`Codec::extract`](crate::Codec::extract) reads it.
+/// Embeds a secret of up to [`crate::limits::ROBUST_BYTES_MAX`] bytes so that it survives scaling to
+/// 1,080 pixels and two recompressions. It does not survive cropping, and steganalysis can detect
+/// it. [`Codec::extract`](crate::Codec::extract) reads it.
 ///
 /// The result is a JPEG of the cover's size, and was read back through a simulated messenger. Text
 /// on white or black is also read back through a real scaler and encoder. The result's
@@ -68,7 +68,6 @@ const CAPACITY_TRIALS: usize = 5;
 /// - [`StegoError::GuessablePassphrase`] if the passphrase is weak.
 /// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
 /// - [`StegoError::Image`] if the cover is unreadable.
-#[cfg(feature = "native")]
 pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
     let passphrase = params.passphrase.ok_or(StegoError::RobustNeedsPassphrase)?;
     if params.method.is_some_and(|method| method != Method::Jpeg)
@@ -83,19 +82,11 @@ pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
 
 /// Implements [`embed_robust`]. Derives the key only if the secret may fit.
 fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> Result<StegoImage> {
-    let bytes = params.secret.len() as u64;
-    if bytes > limits::SECRET_BYTES_MAX {
-        return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
-    }
+    params.check_secret_size()?;
     let source = params.cover.open()?;
     let Shape { width, height, .. } = source.upright_shape();
-    let bytes_max = packed_bytes_max(&source.shape());
-    let available_bytes = bytes_max.unwrap_or(0) as u64;
-    let packed = compress::pack(params.secret, params.name, available_bytes);
+    let (packed, available_bytes) = pack(params, &source.shape())?;
     let needed_bytes = packed.bytes.len() as u64;
-    if bytes_max.is_none() || needed_bytes > available_bytes {
-        return Err(StegoError::RobustTooLarge { needed_bytes, available_bytes });
-    }
     let has_ordinary_secret = has_ordinary_secret(params);
     let master = key();
     let cover = RobustCover::open(source)?;
@@ -118,6 +109,18 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
         pdq: cover.pdq,
     };
     Ok(stego.with_location_warnings(params.metadata))
+}
+
+/// Packs the secret for a cover of this `shape`. Also returns the most bytes that the shape allows.
+pub(crate) fn pack<'a>(params: &EmbedParams<'a>, shape: &Shape) -> Result<(PackedSecret<'a>, u64)> {
+    let bytes_max = packed_bytes_max(shape);
+    let available_bytes = bytes_max.unwrap_or(0) as u64;
+    let packed = compress::pack(params.secret, params.name, available_bytes);
+    let needed_bytes = packed.bytes.len() as u64;
+    if bytes_max.is_none() || needed_bytes > available_bytes {
+        return Err(StegoError::RobustTooLarge { needed_bytes, available_bytes });
+    }
+    Ok((packed, available_bytes))
 }
 
 /// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this

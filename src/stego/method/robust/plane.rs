@@ -134,6 +134,8 @@ impl Enlargement {
 }
 
 /// A Lanczos filter along one axis. Like the DCT, it mirrors the input at its ends.
+///
+/// Its work on a row is not inlined, because a browser optimises a function only between calls.
 struct Filter {
     outputs: Vec<Taps>,
 }
@@ -169,6 +171,7 @@ impl Filter {
     }
 
     /// Overwrites `row` with output row `y`. The rows of `samples` are as long as `row`.
+    #[inline(never)]
     fn blend_rows<T: Copy + Into<f32>>(&self, samples: &[T], y: usize, row: &mut [f32]) {
         let Taps { first, weights } = &self.outputs[y];
         let inputs = samples[first * row.len()..].chunks_exact(row.len());
@@ -185,6 +188,7 @@ impl Filter {
         );
     }
 
+    #[inline(never)]
     fn resample_row(&self, input: &[f32], output: &mut [f32]) {
         for (to, Taps { first, weights }) in output.iter_mut().zip(&self.outputs) {
             *to = dot(weights, &input[*first..]);

@@ -4,15 +4,18 @@
 /** A larger canvas would take more than 256 MB. */
 const CANVAS_PIXELS_MAX = 64_000_000;
 
+/** The input is read in parts, so that a large photo is not in memory twice. */
+const READ_BYTES_MAX = 2 << 20;
 const LENGTH_BYTES = 4;
 const ERRNO_NOSYS = 52;
 
 /**
- * Runs a WASI command (preview 1) that only reads `input` and writes. Returns its standard output.
+ * Runs a WASI command (preview 1) that only reads the blob `input`, and writes. Returns its
+ * standard output.
  */
 function run(module, input) {
   const output = [];
-  let unread = input;
+  let position = 0;
   const view = () => new DataView(instance.exports.memory.buffer);
   /** Serves the first buffer of a list with `transfer`. The program calls again for the rest. */
   const io = (transfer) => (descriptor, list, _count, result) => {
@@ -22,9 +25,10 @@ function run(module, input) {
   };
   const calls = {
     fd_read: io((buffer) => {
-      const part = unread.subarray(0, buffer.length);
+      const end = position + Math.min(buffer.length, READ_BYTES_MAX);
+      const part = new Uint8Array(new FileReaderSync().readAsArrayBuffer(input.slice(position, end)));
       buffer.set(part);
-      unread = unread.subarray(part.length);
+      position += part.length;
       return part.length;
     }),
     fd_write: io((buffer, descriptor) => {
@@ -51,11 +55,10 @@ function run(module, input) {
   return new Blob(output);
 }
 
-/** Returns the bytes of the fields, each of which is a blob. */
-async function joinFields(fields) {
+/** Joins blobs, and puts the length in front of each. */
+function joinFields(fields) {
   // Browsers are little-endian.
-  const parts = fields.flatMap((field) => [Uint32Array.of(field.size), field]);
-  return new Uint8Array(await new Blob(parts).arrayBuffer());
+  return new Blob(fields.flatMap((field) => [Uint32Array.of(field.size), field]));
 }
 
 async function splitFields(blob) {
@@ -70,7 +73,7 @@ async function splitFields(blob) {
 /** Returns the program's response. Its `content` is the secret or the stego image. */
 async function respond(module, request, files) {
   try {
-    const input = await joinFields([new Blob([JSON.stringify(request)]), ...files]);
+    const input = joinFields([new Blob([JSON.stringify(request)]), ...files]);
     const [response, content] = await splitFields(run(module, input));
     return { ...JSON.parse(new TextDecoder().decode(response)), content };
   } catch (error) {
@@ -93,7 +96,7 @@ async function respondToAnyImage(module, request, files) {
 }
 
 self.onmessage = async ({ data: { module, packed, request, files } }) => {
-  const response = packed ? { content: new Uint8Array(await run(module, packed).arrayBuffer()) } : await respondToAnyImage(module, request, files);
+  const response = packed ? { content: new Uint8Array(await run(module, new Blob([packed])).arrayBuffer()) } : await respondToAnyImage(module, request, files);
   postMessage(response, response.content ? [response.content.buffer] : []);
 };
 

@@ -60,8 +60,15 @@ impl Field {
         let parsed = form.next_field().await.map_err(HttpError::invalid("a part of the form"))?;
         let parsed = parsed.ok_or_else(truncated)?;
         let name = parsed.name().unwrap_or_default().to_owned();
-        Ok(Self { name, bytes: part, file_name: parsed.file_name().map(str::to_owned) })
+        Ok(Self { name, bytes: part, file_name: parsed.file_name().map(unescape) })
     }
+}
+
+/// Undoes the three escapes that browsers and curl apply to a file name (WHATWG HTML, "multipart/
+/// form-data encoding algorithm"). They do not escape `%`, so any other sequence is a part of the
+/// name.
+fn unescape(file_name: &str) -> String {
+    file_name.replace("%22", "\"").replace("%0D", "\r").replace("%0A", "\n")
 }
 
 fn truncated() -> HttpError {
@@ -224,6 +231,15 @@ mod tests {
         assert_eq!(fields.required("file").unwrap(), "abc");
         assert_eq!(fields.parsed::<u8>("bits").unwrap(), Some(2));
         assert_eq!(fields.text("passphrase").unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn file_name_loses_only_the_escapes_of_a_browser() {
+        for (sent, name) in [("a %22b%22%0D%0A.pdf", "a \"b\"\r\n.pdf"), ("5%20%.pdf", "5%20%.pdf")]
+        {
+            let body = part(&format!("file\"; filename=\"{sent}"), "abc") + "--B--\r\n";
+            assert_eq!(read(body).await.unwrap().file_name("file").unwrap(), name);
+        }
     }
 
     #[tokio::test]

@@ -78,6 +78,30 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
     }
 }
 
+#[test]
+fn size_check_agrees_with_the_embed() {
+    let passphrase = Passphrase::generate([7; 12]);
+    for (kind, method) in [
+        (EmbedKind::Ordinary, Some(Method::Lsb)),
+        (EmbedKind::Ordinary, Some(Method::Jpeg)),
+        (EmbedKind::Robust, None),
+    ] {
+        let empty = EmbedParams {
+            passphrase: Some(&passphrase),
+            method,
+            ..params(default_cover(), b"", 1)
+        };
+        let job = Codec::plan(&empty, kind, &empty.cover.open().unwrap().info()).unwrap();
+        let capacity_bytes = job.check_size(&empty).unwrap();
+        let secret = noise(1, capacity_bytes as usize + 1);
+        let full = EmbedParams { secret: &secret[1..], ..empty };
+        assert_eq!(job.check_size(&full), Ok(capacity_bytes));
+        let too_large = EmbedParams { secret: &secret, ..empty };
+        let error = CODEC.run(job, &too_large).unwrap_err();
+        assert_eq!(job.check_size(&too_large), Err(error));
+    }
+}
+
 fn file(image: &Image) -> Bytes {
     png::encode(image)
 }

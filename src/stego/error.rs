@@ -13,7 +13,7 @@ pub enum StegoError {
     #[error(transparent)]
     Image(#[from] ImageError),
     /// The secret exceeds [`crate::limits::SECRET_BYTES_MAX`].
-    #[error("the secret has {bytes} bytes, more than the {max_bytes} allowed; split it")]
+    #[error("the secret has {bytes} bytes, more than the {max_bytes} bytes allowed; split it")]
     SecretTooLarge {
         /// The size of the secret.
         bytes: u64,

@@ -64,6 +64,15 @@ const fitsWindow = (page) =>
 
 after(close);
 
+/** Gives the open prompt a wrong token, and one in curly quotes. Each must get a new prompt. */
+async function enterBadTokens(page) {
+  for (const [token, refusal] of [["x".repeat(43), /^The node did not accept the token/], [`\u201c${"x".repeat(43)}\u201d`, /^That is not a token/]]) {
+    await page.fill("#token-input", token);
+    await page.keyboard.press("Enter");
+    await textIs(page, "#token-dialog[open] #token-why", refusal);
+  }
+}
+
 describe("three nodes", () => {
   let cluster;
 
@@ -130,7 +139,7 @@ describe("three nodes", () => {
 
       await page.fill("#extract-pass", "wrong horse");
       await page.click("#extract-form button[type=submit]");
-      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*passphrase.*marked copy, the Trace view/);
+      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*passphrase.*marked copy, the Trace view/s);
       assert.ok(await page.isVisible("#extract-outcome .message.bad"));
 
       await show(page, "trace");
@@ -139,7 +148,7 @@ describe("three nodes", () => {
     });
   });
 
-  test("the Embed form uploads a cover only twice, whatever else changes", async () => {
+  test("the Embed form uploads a cover once for each test of its capacity, and checks the size at once", async () => {
     await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
       await page.evaluate(() => {
         const send = fetch;
@@ -154,11 +163,13 @@ describe("three nodes", () => {
       await page.fill("#embed-text", "noon");
       await page.click("#embed-generate");
       await page.check("#embed-messenger");
-      await textIs(page, "#capacity-text", /survive a messenger/);
+      await page.setInputFiles("#embed-secret input", text("18k.bin", randomBytes(18_000)));
+      await textIs(page, "#capacity-text", /too large: through a messenger.*No, I send it as a file/);
+      await page.fill("#embed-text", "noon");
       await page.getByLabel("No, I send it as a file").check();
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
-      assert.deepEqual(await page.evaluate(() => globalThis.uploaded), ["photo.jpg", "photo.jpg"]);
+      assert.deepEqual(await page.evaluate(() => globalThis.uploaded), ["photo.jpg", "photo.jpg", "photo.jpg"]);
 
       await page.check("#embed-messenger");
       await page.setInputFiles("#embed-cover input", { name: "broken.jpg", mimeType: "image/jpeg", buffer: Buffer.alloc(2000) });
@@ -166,7 +177,7 @@ describe("three nodes", () => {
         await textIs(page, "#capacity-text", /use this cover/);
         await page.fill("#embed-text", typed);
       }
-      assert.deepEqual(await page.evaluate(() => globalThis.uploaded.slice(2)), ["broken.jpg"]);
+      assert.deepEqual(await page.evaluate(() => globalThis.uploaded.slice(3)), ["broken.jpg"]);
     });
   });
 
@@ -400,14 +411,75 @@ describe("three nodes", () => {
 
       await page.setInputFiles("#embed-cover input", { name: "dot.bmp", mimeType: "image/bmp", buffer: bmp(12) });
       // The form must warn before anything is sent.
-      await textIs(page, "#capacity-text", /exceed the capacity/);
+      await textIs(page, "#capacity-text", /too large: this photo holds/);
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+x\d+ pixels/);
+      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*holds \d+ bytes.*(Choose a photo with more pixels|As a PNG)/);
 
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", png);
       await page.click("#extract-form button[type=submit]");
-      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret.*No payload found/);
+      await textIs(page, "#extract-outcome .message.bad", /Could not extract a secret\. Enter the passphrase/);
+      for (const [name, content, advice] of [["a.zip", "PK\x03\x04", /Unpack it/], ["a.pdf", "%PDF-1.7", /This is a PDF.*Ask the sender/], ["cut.png", png.buffer.subarray(0, 40), /incomplete\. Ask the sender/]]) {
+        await page.setInputFiles("#extract-image input", text(name, Buffer.from(content)));
+        await page.click("#extract-form button[type=submit]");
+        await textIs(page, "#extract-outcome .message.bad", advice);
+        assert.equal(await page.locator("#extract-outcome code").count(), 0, "a command would destroy the secret");
+      }
+    });
+  });
+
+  test("a newcomer on a phone hides a large file, which keeps its name", async () => {
+    const name = 'a "quoted" name.pdf';
+    const content = randomBytes(150_000);
+    await withPage(`${cluster.url("n1")}/#/embed`, { width: 390, height: 800 }, async (page) => {
+      await page.setInputFiles("#embed-secret input", text(name, content));
+      await page.setInputFiles("#embed-cover input", png);
+      await page.fill("#embed-pass", "correct horse ");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome .message.bad", /Remove that space/);
+      await page.click("#embed-generate");
+      const passphrase = await page.inputValue("#embed-pass");
+      assert.ok(await page.$eval("#embed-pass", (input) => input.scrollWidth <= input.clientWidth), "the passphrase is cut off");
+
+      // The file needs two bits of each sample.
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome .message.bad", /holds [\d.]+ KiB\. As a PNG it can hold [\d.]+ KiB/);
+      await page.click("#embed-use-png");
+      const image = await download(page, "#embed-download");
+      assert.equal(await page.textContent("#embed-passphrase strong"), passphrase);
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+      assert.doesNotMatch(await page.innerText("#embed-outcome"), /\d{4} bytes/);
+
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", { ...png, buffer: image.bytes });
+      await page.fill("#extract-pass", passphrase);
+      await page.click("#extract-form button[type=submit]");
+      assert.deepEqual((await download(page, "#extracted-download")).bytes, content);
+      assert.equal(await page.getAttribute("#extracted-download", "download"), name);
+    });
+  });
+
+  test("an embed whose node fails goes to another one on this machine, or names the next step", async () => {
+    await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
+      await healthyLeader(page);
+      await until("a stream to each node", () => page.evaluate(async () => (await import("./page/streams.js")).reachable().length === 3));
+      await page.fill("#embed-text", "noon");
+      await page.route(`${cluster.url("n1")}/api/v1/embed`, (route) => route.abort("connectionreset"));
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome dl", /Created byn[23]/);
+      await page.route("**/api/v1/embed", (route) => route.abort("connectionreset"));
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome .message.bad", /failed before the response arrived; try again/);
+    });
+  });
+
+  test("a wrong or malformed token for the names gets a refusal and a new prompt", async () => {
+    await withPage(`${cluster.url("n1")}/#/records`, { hasToken: false }, async (page) => {
+      await page.click("#view-records .if-needs-token button");
+      await enterBadTokens(page);
+      await page.fill("#token-input", await cluster.adminToken("n1"));
+      await page.keyboard.press("Enter");
+      await page.waitForSelector("#view-records .if-needs-token", { state: "hidden" });
     });
   });
 
@@ -551,10 +623,12 @@ describe("three nodes", () => {
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
       await page.click("#records-back");
       await textIs(page, "#records-page", /^Page 1$/);
-      await page.fill("#records-search", "robust");
-      await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 1);
+      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=100`)).json();
+      const adaptive = records.filter(({ method }) => method === "adaptive");
+      await page.fill("#records-search", "adaptive");
+      await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, adaptive.length);
       await page.click("#records-table tbody button");
-      await textIs(page, "#record-details", /robust/);
+      await textIs(page, "#record-details", /adaptive/);
       await page.click("#record-close");
       await page.fill("#records-search", "no-such-record");
       await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
@@ -770,7 +844,7 @@ describe("three nodes", () => {
     });
   });
 
-  test("browsers cache and revalidate the page, which has less than 320 kB", async () => {
+  test("browsers cache and revalidate the page, which has less than 335 kB", async () => {
     const page = await fetch(cluster.url("n1"));
     const tag = page.headers.get("etag");
     let bytes = (await page.text()).length;
@@ -785,7 +859,7 @@ describe("three nodes", () => {
     });
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
-    assert.ok(bytes < 320_000);
+    assert.ok(bytes < 335_000);
   });
 });
 
@@ -1545,7 +1619,9 @@ describe("batches and formats", () => {
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^n1 is healthy/);
-      assert.doesNotMatch(await page.$eval("body", (body) => body.textContent.replace(document.getElementById("drill-command").textContent, "")), flag);
+      // These two belong to commands that the page tells its user to run.
+      await page.$$eval("#drill-command, #init-flag", (commands) => commands.map((command) => command.remove()));
+      assert.doesNotMatch(await page.textContent("body"), flag);
       const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
       for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
     });
@@ -1567,7 +1643,7 @@ describe("batches and formats", () => {
 
       // Another ledger begins at the same address.
       await cluster.kill("n1");
-      await rm(path.join(cluster.dir, "n1"), { recursive: true });
+      execFileSync(process.env.STEGCLUSTER, ["start-over", "--data-dir", path.join(cluster.dir, "n1")], { stdio: "pipe" });
       cluster.run("n1");
       await cluster.healthy("n1");
       await assertTraceable();
@@ -1708,6 +1784,7 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await textIs(page, "#token-why", /requires an access token/);
       await page.click("#token-cancel");
       await page.click("#enter-token");
+      await enterBadTokens(page);
       await page.fill("#token-input", monitor);
       await page.keyboard.press("Enter");
       await textIs(page, "#banner", /^n1 is healthy/);
@@ -1718,9 +1795,9 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*use a token with the role embed/);
       await page.click("#forget-token");
-      await page.click("#embed-form button[type=submit]");
       await page.fill("#token-input", embedder);
       await page.keyboard.press("Enter");
+      await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
     });
   } finally {
@@ -1740,6 +1817,9 @@ describe("behind nginx", () => {
 
   after(() => cluster.stop());
 
+  /** The page uploads only over HTTPS. These proxies have no certificate, so it is told that they do. */
+  const AS_IF_HTTPS = { isSecure: true };
+
   async function embed(page, cover) {
     await show(page, "embed");
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
@@ -1753,7 +1833,7 @@ describe("behind nginx", () => {
     const site = "server { listen 80; location /steg/ { proxy_pass http://10.0.0.1:8081/; } location / { default_type text/html; return 200 x; } }";
     const url = `http://other.example.com:${port}/steg/`;
     await withNginx(cluster, site, port, () =>
-      withPage(url, {}, async (page) => {
+      withPage(url, AS_IF_HTTPS, async (page) => {
         await healthyLeader(page);
         await embed(page, png);
         const foreign = await page.context().newPage();
@@ -1777,6 +1857,10 @@ describe("behind nginx", () => {
       for (const id of cluster.nodes.keys()) {
         assert.equal(await post("admin/restore", { Authorization: `Bearer ${await cluster.adminToken(id)}` }), 403);
       }
+      await withPage(`http://steg.example.com:${port}/steg/#/embed`, {}, async (page) => {
+        await page.waitForSelector("#view-embed .if-unencrypted");
+        assert.ok(await page.isHidden("#embed-form"), "the proxy's machine is not the browser's");
+      });
       await withPage(`http://evil.example.com:${port}/steg/`, {}, (page) => textIs(page, "body", /set public_url/));
     });
   });
@@ -1788,7 +1872,7 @@ describe("behind nginx", () => {
     for (const id of cluster.nodes.keys()) await cluster.healthy(id);
     const url = `http://steg.example.com:${port}/steg`;
     await withNginx(cluster, DOCUMENTED, port, () =>
-      withPage("about:blank", { hasToken: false }, async (page) => {
+      withPage("about:blank", { ...AS_IF_HTTPS, hasToken: false }, async (page) => {
         const urls = [];
         page.on("request", (request) => urls.push(request.url()));
         await page.goto(url);

@@ -8,11 +8,13 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, beforeEach, test } from "node:test";
+import { fileURLToPath } from "node:url";
 import { until } from "./cluster.mjs";
 import { assertAccessible, close, download, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
 
 const ADDRESSES = { n1: "172.20.10.2", n2: "172.20.10.3", n3: "172.20.10.4" };
 const PEERS = Object.entries(ADDRESSES).map(([id, ip]) => `${id}=${ip}`).join(",");
+const PHOTO = fileURLToPath(new URL("../../../assets/dandelions.jpg", import.meta.url));
 const url = (id) => `http://${ADDRESSES[id]}:8081`;
 
 const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-laptops-"));
@@ -61,21 +63,37 @@ after(async () => {
   await rm(dir, { recursive: true, force: true });
 });
 
-test("the guide's demonstration: embed on n1, kill it, continue, extract, and watch the replay", async () => {
-  await withPage(`${url("n1")}/#/embed`, { hasToken: false }, async (page) => {
+test("another machine's dashboard takes no secret, and leads to the reader if its node has one", async () => {
+  await withPage("about:blank", { width: 390, height: 800 }, async (page) => {
+    const uploads = [];
+    page.on("request", (request) => request.method() === "GET" || uploads.push(request.url()));
+    await page.goto(url("n1"));
     await healthyLeader(page);
-    assert.match(await page.innerText("#embed-form"), /^The connection to 172\.20\.10\.2 is not encrypted/);
-    await page.fill("#embed-text", "meet at noon");
-    await page.click("#embed-form button[type=submit]");
-    await page.waitForSelector("#shown-difference");
-    const passphrase = await page.textContent("#embed-passphrase strong");
+    for (const view of ["extract", "embed"]) {
+      await show(page, view);
+      await page.waitForSelector(`#view-${view} .if-unencrypted`);
+      // A browser may fill in even a hidden form.
+      for (const input of await page.locator(`#${view}-form input[type=file]`).all()) await input.setInputFiles(PHOTO);
+      await page.$eval(`#${view}-form`, (form) => form.requestSubmit());
+      assert.equal(await page.locator("form:visible").count(), 0, view);
+    }
+    await assertAccessible(page, "a page without forms");
+    const hasReader = (await fetch(`${url("n1")}/page/stegcluster-reader.html`, { method: "HEAD" })).ok;
+    const link = page.getByRole("link", { name: "Hide a file on this device" });
+    assert.equal(await link.isVisible(), hasReader);
+    assert.equal(await page.getByText("stegcluster embed").isVisible(), !hasReader);
+    assert.deepEqual(uploads, []);
+  });
+});
 
+test("the guide's demonstration: kill n1, continue on the own node, embed, extract, and watch the replay", async () => {
+  await withPage(`${url("n1")}/#/embed`, {}, async (page) => {
+    await healthyLeader(page);
     stegcluster("kill-leader");
-    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. If one more node fails, the cluster cannot store new records\.Continue on n2Continue on n3The connection to another machine is not encrypted\./);
+    await textIs(page, "#banner", /^n[23] leads\. n1, which served this page, does not respond\. If one more node fails, the cluster cannot store new records\.Continue on n2Continue on n3$/);
     assert.equal((await page.innerText("body")).match(/does not respond/g).length, 1);
     assert.ok(await page.isDisabled("#embed-form button[type=submit]"));
     await assertAccessible(page, "a page whose node is gone");
-    const image = await download(page, "#embed-download");
 
     // No other view needs the dead node to be shown, or complains about it.
     for (const view of ["records", "load", "cluster", "extract"]) {
@@ -84,7 +102,14 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
     }
     await page.getByRole("link", { name: "Continue on n2" }).click();
     await page.waitForURL(`${url("n2")}/#/extract`);
-    await page.locator("#extract-form").getByText("not encrypted").waitFor();
+    // This address is the browser's own machine, so nothing crosses the network.
+    await show(page, "embed");
+    await page.fill("#embed-text", "meet at noon");
+    const passphrase = await page.inputValue("#embed-pass");
+    await page.click("#embed-form button[type=submit]");
+    const image = await download(page, "#embed-download");
+    assert.doesNotMatch(await page.innerText("body"), /not encrypted/);
+    await show(page, "extract");
     await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
     await page.fill("#extract-pass", passphrase);
     await page.click("#extract-form button[type=submit]");
@@ -108,7 +133,7 @@ test("a node that the page crashes comes back, even the page's own", async () =>
     await healthyLeader(page);
 
     await press(page, "Crash n2");
-    await textIs(page, "#banner", /n2, which served this page, does not respond.*Continue on n1Continue on n3The connection/);
+    await textIs(page, "#banner", /n2, which served this page, does not respond.*Continue on n1Continue on n3$/);
     await healthyLeader(page);
     await page.getByRole("button", { name: "Crash n2" }).waitFor();
     assert.equal(await page.locator("#banner a, .message.bad:visible").count(), 0);

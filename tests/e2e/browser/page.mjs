@@ -24,7 +24,7 @@ export async function close() {
 }
 
 /** Runs `work` with a page at `url`. By default, the tab has the token, as if it was opened by the link. */
-export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion, hasToken = true } = {}, work) {
+export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion, hasToken = true, isSecure = false } = {}, work) {
   const context = await (await launch()).newContext({ viewport: { width, height }, colorScheme, reducedMotion, acceptDownloads: true });
   const page = await context.newPage();
   const errors = [];
@@ -39,7 +39,11 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
   await page.addInitScript(() => {
     addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective} ${event.blockedURI}`));
   });
-  if (hasToken) await page.addInitScript((token) => location.protocol.startsWith("http") && (sessionStorage["stegcluster.token"] ??= token), TOKEN);
+  const storeToken = (token) => {
+    if (location.protocol.startsWith("http")) sessionStorage["stegcluster.token"] ??= token;
+  };
+  if (hasToken) await page.addInitScript(storeToken, TOKEN);
+  if (isSecure) await page.addInitScript(() => Object.defineProperty(globalThis, "isSecureContext", { value: true }));
   page.setDefaultTimeout(60_000);
   try {
     await page.goto(url);

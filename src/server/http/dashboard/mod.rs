@@ -7,11 +7,13 @@ use std::sync::{LazyLock, OnceLock};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{ACCEPT_ENCODING, HeaderMap, IF_NONE_MATCH};
+use serde::Serialize;
 use stegcluster_types::Digest;
 
 use super::error::{HttpError, NoReader};
 use super::negotiation::quality;
 use super::{HttpResult, origin, reply};
+use crate::scheduler::Requester;
 use crate::service::Service;
 
 /// A file, compressed by `build.rs` with gzip (RFC 1952). This makes the binary 0.4 MB smaller, and
@@ -60,8 +62,23 @@ static FILES: LazyLock<Vec<Asset>> =
 /// The name under which the reader is saved.
 pub const READER_NAME: &str = "stegcluster-reader.html";
 
-/// The web page that extracts secrets in a browser. It needs another toolchain, so only the
-/// optimised builds of the Makefile have it.
+/// The file that tells the dashboard where it may embed and extract.
+const SITUATION_NAME: &str = "situation.json";
+
+/// The content of [`SITUATION_NAME`].
+#[derive(Serialize)]
+struct Situation {
+    /// True if the browser is on this node's machine, under whatever address.
+    is_local: bool,
+    has_reader: bool,
+}
+
+/// The reader has its own policy, with the hashes of its inline script and style. This adds what a
+/// page cannot declare itself.
+const READER_POLICY: &str = "frame-ancestors 'none'";
+
+/// The web page that hides and extracts secrets in a browser. It needs another toolchain, so only
+/// the optimised builds of the Makefile have it.
 static READER: Option<Asset> = include!(concat!(env!("OUT_DIR"), "/page/reader.rs"));
 static READER_TAG: LazyLock<String> = LazyLock::new(|| etag(READER.as_slice()));
 
@@ -96,24 +113,32 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
     file("index.html".into(), service, headers).await
 }
 
-/// Returns a file of the dashboard: a script, a style sheet, or the reader as a download.
+/// Returns a file of the dashboard: a script, a style sheet, the reader, or the page's situation.
 #[utoipa::path(
     method(get, head), path = "/page/{name}", tag = "Internal",
     params(("name" = String, Path, example = "main.js")),
     responses(
         (status = 200, description = "The file.",
-            content((String = "text/javascript"), (String = "text/css"), (String = "text/html"))),
+            content(
+                (String = "text/javascript"), (String = "text/css"), (String = "text/html"),
+                (Object = "application/json"),
+            )),
         (status = 304),
     ),
 )]
 pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpResult {
-    let policy = origin::content_security_policy(service.scheme());
     if name == READER_NAME {
         let reader = READER.as_ref().ok_or(HttpError::NoReader(NoReader))?;
-        let mut response = serve(reader, &READER_TAG, &headers, policy)?;
-        reply::header(&mut response, "content-disposition", "attachment");
+        return serve(reader, &READER_TAG, &headers, READER_POLICY.to_owned());
+    }
+    if name == SITUATION_NAME {
+        let is_local = matches!(service.requester(), Requester::Own);
+        let situation = Situation { is_local, has_reader: READER.is_some() };
+        let mut response = reply::json(StatusCode::OK, &situation);
+        reply::header(&mut response, "cache-control", "no-store");
         return Ok(response);
     }
+    let policy = origin::content_security_policy(service.scheme());
     serve(Asset::find(&name).ok_or(HttpError::NoSuchPath)?, &TAG, &headers, policy)
 }
 
@@ -150,7 +175,7 @@ mod tests {
     use super::*;
 
     /// Largest total size of the dashboard's files, in bytes.
-    const PAGE_BYTES_MAX: usize = 320_000;
+    const PAGE_BYTES_MAX: usize = 335_000;
 
     /// Returns all texts between `before` and the next double quote.
     fn quoted(text: &str, before: &str) -> Vec<String> {
@@ -184,10 +209,11 @@ mod tests {
     fn page_loads_exactly_the_served_files() {
         let mut loaded = vec!["index.html".to_owned()];
         loaded.extend(quoted(Asset::find("index.html").unwrap().text(), "=\"page/"));
+        loaded.retain(|name| !name.starts_with(READER_NAME));
         for file in page().filter(|file| file.name.ends_with(".js")) {
             loaded.extend(quoted(file.text(), "from \"./"));
         }
-        let link = format!("/page/{READER_NAME}");
+        let link = format!("page/{READER_NAME}");
         assert!(page().any(|file| file.text().contains(&link)), "the reader is not offered");
         for name in &loaded {
             assert!(page().any(|file| file.name == name), "{name} is not served");

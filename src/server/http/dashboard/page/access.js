@@ -6,7 +6,14 @@ import { isOwnMachine, state } from "./state.js";
 
 const KEY = "stegcluster.token";
 
+/** A header can carry only these characters, and a node makes and accepts no others. */
+const TOKEN_FORM = /^[!-~]*$/;
+const REFUSED = "The node did not accept the token.";
+const MALFORMED = "That is not a token: it has a curly quote, a space or another character that no token has. Copy only the token itself.";
+
 let token = loadToken();
+/** Why the last token was dropped, for the next prompt. It is empty if none was. */
+let refusal = "";
 const listeners = [];
 
 function loadToken() {
@@ -18,7 +25,9 @@ function loadToken() {
 }
 
 function setToken(value) {
-  token = value;
+  const isMalformed = !TOKEN_FORM.test(value);
+  token = isMalformed ? "" : value;
+  if (value) refusal = isMalformed ? MALFORMED : "";
   try {
     sessionStorage.setItem(KEY, token);
   } catch {
@@ -35,7 +44,12 @@ export const onTokenChange = (listener) => listeners.push(listener);
 /** Returns the token for a request to the URL `base`, or an empty string. */
 export const tokenFor = (base) => (isOwnMachine(base) ? token : "");
 
-export const forgetToken = () => setToken("");
+/** Forgets a token that the node has rejected, unless a new one has replaced it. The next prompt says so. */
+export function refuseToken(rejected) {
+  if (!token || token !== rejected) return;
+  refusal = REFUSED;
+  setToken("");
+}
 
 let pendingPrompt = null;
 
@@ -44,10 +58,15 @@ let pendingPrompt = null;
  * Parallel calls share one dialog.
  */
 export function promptToken(node, reason) {
-  pendingPrompt ??= showPrompt(node, reason).finally(() => {
+  pendingPrompt ??= promptUntilWellFormed(node, reason).finally(() => {
     pendingPrompt = null;
   });
   return pendingPrompt;
+}
+
+async function promptUntilWellFormed(node, reason) {
+  while (await showPrompt(node, reason)) if (token) return true;
+  return false;
 }
 
 /** Returns the token in the link that `serve` prints, or null if `text` is no such link. */
@@ -65,7 +84,8 @@ export const NAMES_NEED_TOKEN = "The names of recipients are private, so this pa
 function showPrompt(node, reason) {
   const dialog = byId("token-dialog");
   const input = byId("token-input");
-  byId("token-why").textContent = reason;
+  byId("token-why").textContent = `${refusal} ${reason}`.trim();
+  refusal = "";
   const isFromFile = !node || state.status?.access === "tokens";
   byId("token-where").replaceChildren(...prose(isFromFile ? "Your operator has one for you, from the cluster’s token file." : howToGetToken(node)));
   input.value = "";
@@ -96,8 +116,8 @@ function showButton() {
  */
 export async function waitForToken() {
   const button = byId("enter-token");
-  const reason = token ? "The token of this page is no longer valid." : "This cluster requires an access token.";
-  token = "";
+  const reason = "This cluster requires an access token.";
+  refuseToken(token);
   for (let given = await promptToken(null, reason); !given; given = await promptToken(null, reason)) {
     button.hidden = false;
     button.focus();
@@ -120,6 +140,5 @@ export function startAccess() {
   // A link that is pasted into an open dashboard does not reload the page.
   addEventListener("hashchange", takeLinkToken);
   showButton();
-  for (const button of document.querySelectorAll(".if-needs-token button")) button.addEventListener("click", () => promptToken(state.home, NAMES_NEED_TOKEN));
-  byId("forget-token").addEventListener("click", forgetToken);
+  byId("forget-token").addEventListener("click", () => setToken(""));
 }

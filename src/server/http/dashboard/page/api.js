@@ -1,7 +1,7 @@
 // Sends API requests. Files, names, passphrases and tokens go only to the machine that served this
 // page. The message of an error has its advice, in the node's words. Start reading at `request`.
 
-import { forgetToken, NAMES_NEED_TOKEN, promptToken, tokenFor } from "./access.js";
+import { NAMES_NEED_TOKEN, promptToken, refuseToken, tokenFor } from "./access.js";
 import { note, prose } from "./dom.js";
 import { sha256 } from "./sha256.js";
 import { isOwnMachine, state } from "./state.js";
@@ -42,11 +42,13 @@ class ApiError extends Error {
   /**
    * @param {string|null} node the node that reports the problem, or null if this page has found it.
    */
-  constructor(node, { error, code = "", remedy }, status = 0) {
+  constructor(node, { error, code = "", remedy, ...details }, status = 0) {
     super(withRemedy(error ?? `status ${status}`, remedy));
     this.node = node;
     this.status = status;
     this.code = code;
+    /** The other fields of the node's error, such as `needed_bytes`. */
+    this.details = details;
   }
 
   /**
@@ -57,7 +59,7 @@ class ApiError extends Error {
   }
 }
 
-const unreachable = (node) => new ApiError(null, { error: `the connection to ${node ?? "the node"} failed before the response arrived`, code: "unreachable" });
+const unreachable = (node) => new ApiError(null, { error: `the connection to ${node ?? "the node"} failed before the response arrived; try again, and if the node has stopped, start it first`, code: "unreachable" });
 
 /** Returns the error for a response without a JSON body, as a reverse proxy sends it. */
 function proxyError(node, status) {
@@ -135,8 +137,10 @@ async function requestNode(node, path, { admin = false, why = "", isLost = isGon
     const isRejected = response.status === 401 || (response.status === 403 && admin && state.status?.access === "tokens");
     if (isRejected && isOwnMachine(base)) {
       // Keep a token with too few rights, because other requests can still use it.
-      if (token && response.status === 401 && (!state.home || node === state.home)) forgetToken();
-      const reason = !token ? "" : response.status === 401 ? `${node} did not accept the token. ` : "This token does not have enough rights. ";
+      if (response.status === 401 && (!state.home || node === state.home)) refuseToken(token);
+      // The user has given another token meanwhile.
+      if (tokenFor(base) && tokenFor(base) !== token) continue;
+      const reason = !tokenFor(base) ? "" : response.status === 401 ? `${node} did not accept the token. ` : "This token does not have enough rights. ";
       // Prompt until the node accepts a token, or the user cancels.
       if (await promptToken(node, reason + (why || (state.status?.access === "tokens" ? "This cluster requires an access token." : NAMES_NEED_TOKEN)))) continue;
       throw aborted();

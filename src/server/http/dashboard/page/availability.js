@@ -2,12 +2,15 @@
 // style sheet hides parts of the page. Buttons whose request would fail are disabled.
 
 import { howToGetToken, NAMES_NEED_TOKEN, onTokenChange } from "./access.js";
+import { request } from "./api.js";
 import { byId, prose, setAttr, setText } from "./dom.js";
 import { currentView, refreshView } from "./router.js";
-import { isAtNodePort, isFromSoloNode, nodes, on, state } from "./state.js";
+import { isAtNodePort, isConnectionPrivate, isFromSoloNode, nodes, on, state } from "./state.js";
 import { isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
 let wasUsable = false;
+let wasPrivate = isSecureContext;
+let situationRequest = null;
 let shownAdvice = null;
 
 /** Links a visitor to the node on the browser's machine, if there is one that works. */
@@ -51,22 +54,48 @@ function show() {
   for (const control of document.querySelectorAll("[data-needs]")) control.disabled = !has[control.dataset.needs];
   for (const option of document.querySelectorAll("option:disabled:checked")) option.parentElement.selectedIndex = 0;
   showTokenAdvice();
+  if (!isGone) askForSituation();
+  showEncryption();
   const isUsable = !isGone && state.tokenAdvice === null;
-  if (isUsable && !wasUsable) refreshView();
+  if ((isUsable && !wasUsable) || (isConnectionPrivate() && !wasPrivate)) refreshView();
   wasUsable = isUsable;
+  wasPrivate = isConnectionPrivate();
   setText(byId("cluster-name"), state.status.cluster_name);
 }
 
-/** Warns in each form if its content would cross a network without HTTPS. */
+/**
+ * Replaces Embed and Extract with a link to the reader, if their content would cross a network in
+ * clear. The other forms then get a warning.
+ */
 function showEncryption() {
-  // A browser counts HTTPS and its own machine's loopback addresses as secure.
-  document.documentElement.classList.toggle("is-unencrypted", !isSecureContext);
-  for (const warning of document.querySelectorAll(".if-unencrypted")) {
-    setText(warning, `The connection to ${location.hostname} is not encrypted. If that is another machine, others on this network can read what you enter here.`);
+  const { classList } = document.documentElement;
+  const isKnown = state.situation !== null && (!state.situation.is_local || state.home !== null);
+  classList.toggle("is-private", isConnectionPrivate());
+  classList.toggle("is-unencrypted", isKnown && !isConnectionPrivate());
+  classList.toggle("has-reader", state.situation?.has_reader === true);
+  for (const warning of document.querySelectorAll(".message.if-unencrypted")) {
+    setText(warning, `The connection to ${location.hostname} is not encrypted. Others on this network can read what you enter here.`);
   }
 }
 
+/** Asks the node for the page's situation. If that fails, `show` asks again. */
+function askForSituation() {
+  situationRequest ??= fetch("page/situation.json", { cache: "no-store" })
+    .then(async (response) => {
+      if (!response.ok) throw new Error(`status ${response.status}`);
+      state.situation = await response.json();
+      showEncryption();
+      show();
+    })
+    .catch(() => (situationRequest = null));
+}
+
+/** Prompts until the node accepts a token. Any private request does that, whatever else comes of it. */
+const askForToken = () => request("/api/v1/records?limit=1", { node: state.home }).catch(() => {});
+
 export function startAvailability() {
+  for (const button of document.querySelectorAll(".if-needs-token button")) button.addEventListener("click", askForToken);
+  askForSituation();
   showEncryption();
   on("status", show);
   on("streams", show);

@@ -7,7 +7,8 @@ import { DropZone } from "./drop.js";
 import { downloadLink, drawChanges, fromBase64, showBlob, showImage } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { onShown } from "./router.js";
-import { baseUrl } from "./streams.js";
+import { SEND_AS_FILE, USE_PNG, passphraseProblem, plainWarning, pngThatFits, resultName, tooSmallAdvice, withPlainSizes } from "./secrets.js";
+import { baseUrl, otherOwnNode, ownNode } from "./streams.js";
 import { bytes, number, plural } from "./format.js";
 
 /** Every eighth of the node's 50 built-in images is offered. */
@@ -17,8 +18,6 @@ const CONSONANTS = "bdfghjkmnprstvwz";
 const VOWELS = "aiou";
 const SYLLABLES_PER_WORD = 3;
 const WORDS = 4;
-/** The largest robust secret, from `stego/limits.rs`. */
-const ROBUST_BYTES_MAX = 4096;
 
 const form = byId("embed-form");
 const outcome = new Outcome(byId("embed-outcome"), { form });
@@ -27,8 +26,8 @@ const typed = byId("embed-text");
 const secret = new DropZone(byId("embed-secret"));
 const cover = new DropZone(byId("embed-cover"));
 
-/** A promise of the capacity of the user's cover. It is null until that cover is uploaded. */
-let coverCapacity = null;
+/** Promises of the capacity of the user's cover, by whether it was tested for a messenger. */
+const coverCapacities = new Map();
 /** Promises of the default cover's capacity, by the query that asks for it. */
 const defaultCapacities = new Map();
 // The idempotency key, so that a retry after a lost response cannot create a second record. It is
@@ -39,8 +38,12 @@ let embedId = newId();
 const secretFile = () => secret.file ?? (typed.value ? new File([typed.value], "message.txt") : null);
 const isEncrypted = () => form.elements.passphrase.value !== "";
 const isRobust = () => form.elements.robust.value === "true";
-/** Returns the method that the user has chosen, or an empty string. A robust secret has its own. */
-const chosenMethod = () => (isRobust() ? "" : form.elements.method.value);
+
+/** Returns the `method` and the `bits` that the user has chosen, if any. A robust secret has its own. */
+function chosenMethod() {
+  const [method, bits] = isRobust() ? [] : form.elements.method.value.split(":");
+  return { method, bits };
+}
 
 /** Adapts the form to the answer about a messenger. */
 function showRobustness() {
@@ -60,21 +63,23 @@ function defaultCapacity() {
 }
 
 /**
- * Returns the capacity of the present cover with each method. Uploads a cover only once, unless the
- * node is away or busy. The sizes leave room for a passphrase, which the user may add later.
+ * Returns the capacity of the present cover with each method. Uploads a cover only once for each
+ * answer about a messenger, unless the node is away or busy. The sizes leave room for a passphrase,
+ * which the user may add later.
  */
 function capacityOfCover() {
   if (!cover.file) return defaultCapacity();
-  if (coverCapacity) return coverCapacity;
+  const robust = isRobust();
+  if (coverCapacities.has(robust)) return coverCapacities.get(robust);
   const body = new FormData();
   body.set("cover", cover.file);
   body.set("encrypted", "true");
-  if (isRobust()) body.set("robust", "true");
+  if (robust) body.set("robust", "true");
   const capacity = requestJson("/api/v1/capacity", { method: "POST", body });
   capacity.catch((error) => {
-    if (error.isTransient && coverCapacity === capacity) coverCapacity = null;
+    if (error.isTransient && coverCapacities.get(robust) === capacity) coverCapacities.delete(robust);
   });
-  coverCapacity = capacity;
+  coverCapacities.set(robust, capacity);
   return capacity;
 }
 
@@ -89,10 +94,10 @@ function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
 function describeCapacity(capacity) {
   // Only a secret with a passphrase gains from the method `adaptive`.
   const automatic = capacity.method === "adaptive" && !isEncrypted() ? "lsb" : capacity.method;
-  const method = chosenMethod() || automatic;
+  const choice = chosenMethod();
+  const method = choice.method || automatic;
   const robust = isRobust();
-  if (robust && !capacity.robust) return h("p", {}, `At most ${bytes(ROBUST_BYTES_MAX)} survive a messenger, and less in a small photo. When you press Embed, the node tests whether your secret survives.`);
-  const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === 1);
+  const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === Number(choice.bits ?? 1));
   if (!chosen) return note("warn", `The method ${method} cannot use this cover.`);
   const size = secretFile()?.size ?? 0;
   const holds = bytes(chosen.capacity_bytes);
@@ -100,19 +105,12 @@ function describeCapacity(capacity) {
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
   if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node will change each pixel more, or it will choose a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
-  const fallsBack = !robust && method === "jpeg" && !chosenMethod() && !isEncrypted() && size <= asPng?.capacity_bytes;
+  const fallsBack = !robust && method === "jpeg" && !choice.method && !isEncrypted() && size <= asPng?.capacity_bytes;
   if (fallsBack) return note("warn", `The secret has ${bytes(size)}, but as a JPEG this cover holds only ${holds}. So the result will probably be a PNG.`);
-  return note("warn", `${bytes(size)} exceed the capacity of ${holds}, unless they compress well.`);
-}
-
-/** Asks for the capacity again, if the node has rejected the cover. */
-function forgetRejectedCover() {
-  const asked = coverCapacity;
-  asked?.catch(() => {
-    if (coverCapacity !== asked) return;
-    coverCapacity = null;
-    showCapacity();
-  });
+  const fits = capacity.methods.filter((one) => one.capacity_bytes >= size);
+  const problem = { needed_bytes: size, available_bytes: chosen.capacity_bytes, fits };
+  const offer = !robust && pngThatFits(problem) ? " Press Embed to get that choice." : "";
+  return note("warn", `${tooSmallAdvice(problem, robust)}${offer} A text may still fit, because it is compressed.`);
 }
 
 function showCapacity() {
@@ -144,33 +142,68 @@ function replacePassphrase() {
 
 // ---- Sending, and the result ----
 
+/** Sends an embed. If its node fails, tries each other one on the same machine. */
+async function send(body, signal) {
+  const failed = [];
+  let node = ownNode();
+  const post = () => requestJson("/api/v1/embed", { node, method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
+  const postAnew = (error) => {
+    // The node cannot repeat the image whose response was lost.
+    if (error.code !== "idempotency_conflict") throw error;
+    embedId = newId();
+    return post();
+  };
+  for (;;) {
+    try {
+      return await post().catch(postAnew);
+    } catch (error) {
+      failed.push(node);
+      node = otherOwnNode(failed);
+      if (error.code !== "unreachable" || !node) throw error;
+    }
+  }
+}
+
+/** Returns the advice on a secret that does not fit, with a button if a PNG would hold it. */
+function tooSmall(problem) {
+  const advice = note("bad", h("strong", {}, "Could not embed the file. "), tooSmallAdvice(problem, isRobust()));
+  const png = pngThatFits(problem);
+  if (!png) return [advice];
+  const usePng = () => {
+    form.elements.method.value = png.bits === 1 ? png.method : `${png.method}:${png.bits}`;
+    form.querySelector("details").open = true;
+    form.elements.method.dispatchEvent(new Event("input", { bubbles: true }));
+    submit();
+  };
+  return [advice, h("button", { type: "button", id: "embed-use-png", class: "primary", click: usePng }, USE_PNG)];
+}
+
 async function embed({ signal, progress, show }) {
   progress("Embedding the file…");
   const body = new FormData();
-  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", method: chosenMethod(), robust: form.elements.robust.value };
+  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", ...chosenMethod(), robust: form.elements.robust.value };
   for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
-  const send = () => requestJson("/api/v1/embed", { method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
-  const response = await send().catch((error) => {
-    // The node cannot repeat the image whose response was lost.
-    if (error.code === "idempotency_conflict") embedId = newId();
-    // A node of version 0.6.0 does not know this field.
-    else if (error.status === 400 && error.message.includes("changes")) body.delete("changes");
-    else throw error;
-    signal.throwIfAborted();
-    return send();
-  });
+  let response;
+  try {
+    response = await send(body, signal);
+  } catch (error) {
+    if (error.code !== "cover_too_small") throw withPlainSizes(error);
+    show(...tooSmall(error.details));
+    // On a phone, the advice is below the form.
+    return outcome.element.lastChild.scrollIntoView({ block: "nearest" });
+  }
   signal.throwIfAborted();
   embedId = newId();
   const stego = fromBase64(response.stego_image_b64, `image/${response.format}`);
   const name = resultName(cover.file?.name ?? "image", response.format);
-  const reader = h("a", { href: `${baseUrl(response.node)}/page/stegcluster-reader.html`, target: "_blank" }, "download the reader");
+  const reader = h("a", { href: `${baseUrl(response.node)}/page/stegcluster-reader.html`, download: true }, "download the reader");
   const comparison = h("div", { class: "images" }, figure(showBlob(h("img", { alt: "" }), stego), "With the secret"));
   show(
     resultHead("Embedded", downloadLink("embed-download", "Download the image", stego, name)),
     passphraseNote(fields.passphrase),
-    response.robust ? null : h("p", { id: "embed-advice", class: "note" }, "Send the image as a file. A messenger recompresses photos, which destroys the secret."),
-    h("p", { class: "note unless-gone" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
-    ...warningNotes(response.warnings),
+    response.robust ? null : h("p", { id: "embed-advice", class: "note" }, SEND_AS_FILE),
+    h("p", { class: "note if-reader unless-gone" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
+    ...warningNotes(response.warnings.map(plainWarning)),
     comparison,
     details(response),
   );
@@ -191,17 +224,11 @@ function details({ record, request_id, node, robust, method, cover_info, secret_
   return facts([
     ["Record", record ? code(request_id) : "none"],
     ["Created by", node],
-    ["Method", robust ? "robust" : method + bits],
+    ["Method", robust ? "for a messenger" : method + bits],
     ["Secret", robust ? bytes(secret_size_bytes) : `${bytes(secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],
     ["Image", `${cover_info.width} × ${cover_info.height}, ${bytes(payload_size_bytes)}`],
     ["SHA-256", code(sha256, 16)],
   ]);
-}
-
-/** Returns the cover's name, with another extension if the format has changed. */
-function resultName(coverName, format) {
-  const [fitting, extension] = format === "jpeg" ? [/\.jpe?g$/i, "jpg"] : [/\.png$/i, "png"];
-  return fitting.test(coverName) ? coverName : `${coverName.replace(/\.[^.]*$/, "")}.${extension}`;
 }
 
 /**
@@ -223,8 +250,10 @@ async function compare(original, stego, { changes: found, cover_info }, signal) 
 }
 
 function submit() {
+  const problem = passphraseProblem(form.elements.passphrase.value);
   if (!secretFile()) outcome.reject("Choose a file or type a message first.", form.elements.file);
   else if (isRobust() && !isEncrypted()) outcome.reject("A secret for a messenger needs a passphrase. Type one, or press Generate.", form.elements.passphrase);
+  else if (problem) outcome.reject(problem, form.elements.passphrase);
   else outcome.run("embed the file", embed);
 }
 
@@ -237,11 +266,7 @@ export function startEmbed() {
   secret.input.addEventListener("input", () => {
     if (secret.file) typed.value = "";
   });
-  cover.input.addEventListener("input", () => {
-    coverCapacity = null;
-  });
-  // A cover that suits no messenger may still suit the other methods.
-  for (const answer of form.elements.robust) answer.addEventListener("input", forgetRejectedCover);
+  cover.input.addEventListener("input", () => coverCapacities.clear());
   form.addEventListener("input", () => {
     embedId = newId();
     showRobustness();

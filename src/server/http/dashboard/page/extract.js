@@ -5,6 +5,7 @@ import { byId, code, facts, h } from "./dom.js";
 import { DropZone } from "./drop.js";
 import { IMAGE_TYPES, downloadLink, showBlob } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
+import { SEND_AGAIN, notFoundAdvice, withPlainSizes, wrappedImageAdvice } from "./secrets.js";
 import { sha256 } from "./sha256.js";
 import { bytes } from "./format.js";
 
@@ -24,10 +25,14 @@ async function preview(blob, type) {
   return h("pre", { id: "extracted-text", tabindex: 0 }, blob.size > TEXT_SHOWN_BYTES_MAX ? `${text}\n…` : text);
 }
 
-/** Throws `error` again. If the image has no secret, adds the same hint as the command. */
-function suggestTrace(error) {
-  if (error.code === "no_payload") error.message += ". If this image is a marked copy, the Trace view reads its watermark";
-  throw error;
+/**
+ * Throws `error` again, with advice that can recover a secret. The node's own advice is to convert a
+ * file, which would destroy it.
+ */
+async function advise(error) {
+  if (error.code === "no_payload") throw new Error(`${notFoundAdvice(form.elements.passphrase.value !== "")} If this image is a marked copy, the Trace view reads its watermark.`);
+  if (error.code === "not_an_image") throw new Error((await wrappedImageAdvice(stego.file)) ?? `This file is not an image, or it is incomplete. ${SEND_AGAIN}`);
+  throw withPlainSizes(error);
 }
 
 async function extract({ signal, progress, show }) {
@@ -35,7 +40,7 @@ async function extract({ signal, progress, show }) {
   const body = new FormData();
   body.set("file", stego.file);
   if (form.elements.passphrase.value) body.set("passphrase", form.elements.passphrase.value);
-  const response = await request("/api/v1/extract", { method: "POST", body, signal, headers: { Accept: "application/octet-stream" } }).catch(suggestTrace);
+  const response = await request("/api/v1/extract", { method: "POST", body, signal, headers: { Accept: "application/octet-stream" } }).catch(advise);
   const blob = new Blob([await response.blob()], { type: "application/octet-stream" });
   const type = (response.headers.get("x-recovered-mime") ?? blob.type).split(";")[0].trim();
   const encodedName = /filename\*=UTF-8''(.+)$/.exec(response.headers.get("content-disposition") ?? "")?.[1];

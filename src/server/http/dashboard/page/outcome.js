@@ -2,7 +2,7 @@
 // of them at a time, so no result outlives its input. Start at `Outcome.run`.
 
 import { errorNote, h, note } from "./dom.js";
-import { state } from "./state.js";
+import { isConnectionPrivate, state } from "./state.js";
 import { isOwnNodeGone } from "./streams.js";
 
 const TYPING_PAUSE_MS = 250;
@@ -45,9 +45,10 @@ export class Outcome {
    */
   async run(action, work) {
     this.clear();
-    // The page says elsewhere why nothing happens: in the verdict, or in place of a visitor's form.
+    // The page says elsewhere why nothing happens: in the verdict, or in place of the form.
     const isForbidden = state.visitor !== null && this.element.closest(".unless-visitor") !== null;
-    if (isForbidden || (isOwnNodeGone() && !this.worksOnAnyNode)) return;
+    const isExposed = !isConnectionPrivate() && this.element.closest(".if-private") !== null;
+    if (isForbidden || isExposed || (isOwnNodeGone() && !this.worksOnAnyNode)) return;
     this.controller = new AbortController();
     const { signal } = this.controller;
     const show = (...content) => {

@@ -59,11 +59,14 @@ export async function wrappedImageAdvice(file) {
   return null;
 }
 
+/** Returns a node's text, with sizes that are easy to read. */
+const plainSizes = (text) => text.replace(/\b(\d{4,}) bytes/g, (_, count) => bytes(Number(count)));
+
 /** Returns a warning about an embed, with sizes that are easy to read. */
 export function plainWarning(warning) {
-  const message =
-    warning.code === "above_safe_size"
-      ? "the secret is large for this photo, so an analysis may show that the image hides something"
-      : warning.message.replace(/\b(\d+) bytes/g, (_, count) => bytes(Number(count)));
-  return { ...warning, message };
+  const isAboveSafeSize = warning.code === "above_safe_size";
+  return { ...warning, message: isAboveSafeSize ? "the secret is large for this photo, so an analysis may show that the image hides something" : plainSizes(warning.message) };
 }
+
+/** Like `plainWarning`, for an error of a request. */
+export const withPlainSizes = (error) => (error.node ? Object.assign(error, { message: plainSizes(error.message) }) : error);

@@ -46,6 +46,8 @@ export const state = {
   visitor: null,
   /** How to get the home node's token, if this page lacks only that for the private routes. */
   tokenAdvice: null,
+  /** `{is_local, has_reader}` from the home node (`dashboard/mod.rs`), or null until it is known. */
+  situation: null,
   /** True while the home node refuses its events for want of a valid token. */
   lacksToken: false,
 };
@@ -175,6 +177,13 @@ export const isOwnMachine = (url) => hostOf(url) === hostOf(location.href);
  * the members then.
  */
 export const isAtNodePort = () => homeStatus().nodes.some((node) => node.id === state.home && new URL(nodeUrl(node)).port === location.port);
+
+/**
+ * Returns true if nobody on the network can read what this page sends. A browser counts HTTPS and
+ * loopback addresses as secure, but does not know its machine's other addresses. A forwarded port
+ * looks local to the node, so the port must be the node's own.
+ */
+export const isConnectionPrivate = () => isSecureContext || (state.situation?.is_local === true && homeStatus() !== undefined && isAtNodePort());
 
 /** Returns true if this page was not loaded from a member's own port, as behind a proxy. */
 export function isProxied() {

@@ -321,6 +321,9 @@ export function ownNode(preferred = state.primary) {
   return (live.find((stream) => stream.node === preferred) ?? live[0])?.node ?? state.home;
 }
 
+/** Returns a node on the machine that served this page that responds, and is none of `failed`. */
+export const otherOwnNode = (failed) => openStreams().find(({ base, isQuiet, node }) => isOwnMachine(base) && !isQuiet && !failed.includes(node))?.node;
+
 /** Returns the last status of `ownNode()`, or undefined before the first one. */
 export const ownStatus = () => state.own.get(ownNode())?.status;
 

@@ -10,8 +10,6 @@ import { alternatives, isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 /** The content of the verdict, as JSON. Drawing it again would take the focus from its links. */
 let shown = "";
 
-const isUnencrypted = (url) => url.startsWith("http:") && !/^(127\.|localhost$|\[::1\]$)/.test(new URL(url).hostname);
-
 function headline(all) {
   if (workingLeader()) return `${workingLeader()} leads.`;
   if (state.status.cluster_uuid) return state.status.quorum ? "No leader." : "No quorum.";
@@ -101,7 +99,6 @@ function show() {
   byId("banner").replaceChildren(
     h("p", {}, h("strong", {}, title), ` ${sentences.join(" ")}`),
     ...links.map(({ name, href }, index) => h("a", { class: index ? "button" : "button primary", href }, `Continue on ${name}`)),
-    ...(links.some(({ href }) => isUnencrypted(href)) ? [h("p", { class: "note" }, "The connection to another machine is not encrypted. Others on this network can read what you enter there.")] : []),
   );
   byId("warnings").replaceChildren(...warnings().map((warning) => h("li", {}, ...prose(sentence(warning)))));
 }

@@ -167,7 +167,7 @@ def play(binary, directory):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", metavar="BINARY", type=os.path.abspath, help="an optimised stegcluster, with the reader")
+    parser.add_argument("binary", metavar="BINARY", type=os.path.abspath, help="the result of `make build`")
     arguments = parser.parse_args()
     enter_private_network()
     prepare_for_hosts()

@@ -1,9 +1,9 @@
-// Compares the reader with `stegcluster extract`, in Chromium and in Firefox. `make release` runs
-// this.
+// Compares the reader with `stegcluster extract` and `embed`, in Chromium and in Firefox. `make
+// release` runs this.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { copyFileSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
@@ -13,6 +13,8 @@ import { after, before, describe, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { crc32, deflateRawSync, deflateSync } from "node:zlib";
 import { LAUNCHERS } from "./browsers.mjs";
+import { Cluster } from "./cluster.mjs";
+import { close, download, withPage } from "./page.mjs";
 
 const { STEGCLUSTER, READER } = process.env;
 const ROOT = resolve(import.meta.dirname, "../../..");
@@ -31,6 +33,9 @@ function embed(name, secret, ...flags) {
   execFileSync(STEGCLUSTER, ["embed", secret, "--out", join(dir, name), ...flags], { stdio: "pipe" });
   return join(dir, name);
 }
+
+/** Returns bytes that do not compress, and depend only on `seed`. */
+const noise = (seed, length) => createHash("shake256", { outputLength: length }).update(String(seed)).digest();
 
 /** Returns a grey PNG with this header. `rows` are its filtered rows. */
 function png(width, height, rows) {
@@ -57,18 +62,29 @@ function secretBomb() {
   return png(SIDE, SIDE, rows);
 }
 
-/** Scales and compresses an image with Chromium's encoder, as a messenger would. */
-async function recompress(image, name, type) {
-  const browser = await LAUNCHERS.Chromium();
-  const page = await browser.newPage();
-  const url = await page.evaluate(async ([base64, type]) => {
-    const bitmap = await createImageBitmap(new Blob([Uint8Array.from(atob(base64), (it) => it.charCodeAt(0))]), { resizeWidth: 1080, resizeQuality: "high" });
+const converter = await LAUNCHERS.Chromium();
+after(() => converter.close());
+
+/** Scales and compresses an image with Chromium's encoder, by default as a messenger would. */
+async function recompress(image, name, type, size = { resizeWidth: 1080 }, quality = 0.75) {
+  const page = await converter.newPage();
+  const url = await page.evaluate(async ([base64, type, size, quality]) => {
+    const bitmap = await createImageBitmap(new Blob([Uint8Array.from(atob(base64), (it) => it.charCodeAt(0))]), { ...size, resizeQuality: "high" });
     const canvas = Object.assign(document.createElement("canvas"), { width: bitmap.width, height: bitmap.height });
     canvas.getContext("2d").drawImage(bitmap, 0, 0);
-    return canvas.toDataURL(type, 0.75);
-  }, [readFileSync(image).toString("base64"), type]);
-  await browser.close();
+    return canvas.toDataURL(type, quality);
+  }, [readFileSync(image).toString("base64"), type, size, quality]);
+  await page.close();
   return write(name, Buffer.from(url.split(",")[1], "base64"));
+}
+
+/** Returns a screenshot of black text on white. */
+async function screenshot() {
+  const page = await converter.newPage({ viewport: { width: 1400, height: 1000 } });
+  await page.setContent(`<p style="font: 20px sans-serif">${noise("text", 3000).toString("base64").replaceAll(/[+/\d]/g, " ")}`);
+  const image = write("screenshot.png", await page.screenshot());
+  await page.close();
+  return image;
 }
 
 // ---- The cases. Each has an image, maybe a key, and the error that it must give, if any. ----
@@ -103,6 +119,8 @@ const cases = [
   { image: write("cut.jpg", readFileSync(keyed).subarray(0, 50_000)), key, error: /incomplete or damaged/ },
   { image: write("cut.png", readFileSync(plain).subarray(0, 500)), error: /incomplete or damaged/ },
   { image: note, error: /not an image/ },
+  { image: write("holiday.zip", Buffer.from("PK\x03\x04 and so on")), error: /Unpack it/ },
+  { image: write("holiday.pdf", "%PDF-1.7\n"), error: /This is a PDF.*Ask the sender/ },
   { image: write("pixel-bomb.png", png(100_000, 100_000, Buffer.alloc(1000))), error: /too large to open/ },
   { image: write("secret-bomb.png", secretBomb()), error: /Do not trust/ },
 ];
@@ -111,6 +129,27 @@ for (const release of ["0.1.0", "0.2.0", "0.3.0", "0.4.0"].map((version) => join
     cases.push({ image: join(release, "stego", name), key: name.startsWith("keyed") ? join(release, "passphrase.txt") : undefined });
   }
 }
+
+// Every method at a seeded size and at its capacity, in covers of several shapes. A name would take
+// some of the capacity, so `embed` leaves it out of the largest secrets.
+for (const [resizeWidth, resizeHeight] of [[1920, 1080], [1080, 1920], [1500, 1500], [2401, 803]]) {
+  const shape = `${resizeWidth}x${resizeHeight}`;
+  const cover = await recompress(photo, `${shape}.jpg`, "image/jpeg", { resizeWidth, resizeHeight }, 0.92);
+  const capacity = JSON.parse(execFileSync(STEGCLUSTER, ["capacity", cover, "--robust", "--encrypted", "--json"]));
+  const plans = [
+    { flags: ["--robust"], capacity_bytes: capacity.robust.capacity_bytes },
+    // The shape matters less to the other methods, so they get only the odd one.
+    ...(resizeWidth % 2 ? capacity.methods : []).map(({ method, bits, capacity_bytes }) => ({ flags: ["--method", method, "--bits", `${bits}`], capacity_bytes })),
+  ];
+  for (const { flags, capacity_bytes } of plans) {
+    const label = shape + flags.join("");
+    for (const size of [noise(label, 4).readUInt32LE() % capacity_bytes, capacity_bytes]) {
+      cases.push({ image: embed(`${label}-${size}`, write("sized", noise(size, size)), "--cover", cover, "--passphrase-file", key, ...flags), key });
+    }
+  }
+}
+const LARGEST_ROBUST = write("largest", noise("largest", 4096));
+cases.push({ image: embed("largest.jpg", LARGEST_ROBUST, "--cover", photo, "--robust", "--passphrase-file", key), key });
 
 /** Returns what the command gives: the file's name and its bytes in base64, or an error. */
 function withCommand({ image, key, keyFile }) {
@@ -133,16 +172,54 @@ async function withReader(page, { image, key, keyFile }) {
   return page.evaluate(async () => {
     const error = document.getElementById("error");
     if (!error.hidden) return { error: error.textContent };
-    const link = document.getElementById("save");
-    const bytes = new Uint8Array(await blobs.get(link.href).arrayBuffer());
-    return { name: link.download, base64: btoa(String.fromCharCode(...bytes)) };
+    return globalThis.linkedFile("save");
   });
 }
+
+/** Fills in what is given of the form that hides a file. */
+async function fillIn(page, { cover, secret, message, isRobust, passphrase }) {
+  if (await page.isHidden("#embed-form")) await page.getByRole("link", { name: "Hide a file" }).click();
+  if (cover) await page.setInputFiles("#cover", cover);
+  if (isRobust !== undefined) await page.check(isRobust ? "#as-photo" : "#as-file");
+  if (secret) await page.setInputFiles("#secret-file", secret);
+  if (message) await page.fill("#message", message);
+  if (passphrase !== undefined) await page.fill("#new-passphrase", passphrase);
+}
+
+/** Presses `button`. Returns the stego image's path and its key's, or the error. */
+async function hide(page, button = "#embed") {
+  await page.click(button);
+  await page.waitForSelector("#embedded:not([hidden]), #error:not([hidden])", { timeout: 120_000 });
+  if (await page.isVisible("#error")) return { error: await page.textContent("#error") };
+  const { name, base64 } = await page.evaluate(() => globalThis.linkedFile("save-image"));
+  return { image: write(`hidden-${name}`, Buffer.from(base64, "base64")), key: write("shown-key", await page.textContent("#used-passphrase")) };
+}
+
+const asExtracted = (file) => ({ name: basename(file), base64: readFileSync(file).toString("base64") });
 
 test("the command writes this page", () => {
   execFileSync(STEGCLUSTER, ["reader"], { cwd: dir });
   assert.ok(readFileSync(join(dir, "stegcluster-reader.html")).equals(readFileSync(READER)));
   assert.equal(spawnSync("sh", ["-c", '"$0" reader --force > /dev/full', STEGCLUSTER], { cwd: dir }).status, 1);
+});
+
+test("a dashboard behind plain HTTP leads to this page, which uploads nothing", async (context) => {
+  // This name leads to the node, but a request for it counts as one through a proxy.
+  const cluster = await Cluster.start(1, { flags: ["--set", "public_url=http://steg.example.com/"] });
+  context.after(() => Promise.all([cluster.stop(), close()]));
+  await cluster.healthy("n1");
+  await withPage(`${cluster.url("n1").replace("127.0.0.1", "steg.example.com")}/#/embed`, {}, async (page) => {
+    const uploads = [];
+    page.on("request", (request) => request.method() === "GET" || uploads.push(request.url()));
+    await page.getByRole("link", { name: "Hide a file on this device" }).click();
+    await page.fill("#message", "meet at noon");
+    await page.setInputFiles("#cover", photo);
+    await page.click("#embed");
+    const image = await download(page, "#save-image");
+    const shownKey = write("shown-key", await page.textContent("#used-passphrase"));
+    assert.equal(withCommand({ image: image.path, key: shownKey }).base64, btoa("meet at noon"));
+    assert.deepEqual(uploads, []);
+  });
 });
 
 for (const [name, launch] of Object.entries(LAUNCHERS)) {
@@ -164,6 +241,13 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
           blobs.set(url, blob);
           return url;
         };
+        globalThis.linkedFile = async (id) => {
+          const { download, href } = document.getElementById(id);
+          const reader = new FileReader();
+          reader.readAsDataURL(blobs.get(href));
+          await new Promise((done) => (reader.onload = done));
+          return { name: download, base64: reader.result.split(",")[1] };
+        };
       });
       return page;
     }
@@ -182,6 +266,79 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
           assert.deepEqual(actual, expected, one.image);
         }
       }
+    });
+
+    test("hides a file for the command, with a generated passphrase and without metadata", async () => {
+      const page = await open();
+      const jpeg = readFileSync(photo);
+      const comment = Buffer.from("\xff\xfe\x00\x0ftaken at home", "latin1");
+      const cover = write("commented.jpg", Buffer.concat([jpeg.subarray(0, 2), comment, jpeg.subarray(2)]));
+      const secret = write('a "quoted" name.pdf', noise("quoted", 20_000));
+      await fillIn(page, { cover, secret });
+      const hidden = await hide(page);
+      assert.match(readFileSync(hidden.key, "utf8"), /^[a-z]{6}( [a-z]{6}){3}$/);
+      assert.deepEqual(withCommand(hidden), asExtracted(secret));
+      assert.ok(withCommand({ image: hidden.image }).error);
+      assert.ok(!readFileSync(hidden.image).includes("taken at home"));
+      assert.doesNotMatch(await page.innerText("#embedded"), /\d{4} bytes|payload|robust/);
+
+      // The module cannot decode an AVIF.
+      for (const [cover, extension] of [[join(ROOT, "assets/astronaut.png"), /\.png$/], [join(import.meta.dirname, "robust.avif"), /\.jpg$/]]) {
+        await fillIn(page, { cover, message: "meet at noon" });
+        const hidden = await hide(page);
+        assert.match(hidden.image, extension);
+        assert.deepEqual(withCommand(hidden), { name: "message.txt", base64: btoa("meet at noon") });
+      }
+    });
+
+    test("hides a secret that survives a messenger", async () => {
+      const page = await open();
+      for (const [cover, secret] of [[photo, write("letter", noise("letter", 3000))], [await screenshot(), note]]) {
+        await fillIn(page, { cover, secret, isRobust: true, passphrase: PASSPHRASE });
+        const { image, error } = await hide(page);
+        assert.equal(error, undefined);
+        for (const type of ["jpeg", "webp"]) assert.deepEqual(withCommand({ image: await recompress(image, `sent.${type}`, `image/${type}`), key }), asExtracted(secret));
+      }
+    });
+
+    test("refuses a passphrase that is missing, hard to pass on, or too weak for a messenger", async () => {
+      const page = await open();
+      await fillIn(page, { cover: photo, message: "noon", isRobust: true });
+      for (const [passphrase, error] of [["", /anybody could open/], [`${PASSPHRASE} `, /Remove that space/], [`\u00a0${PASSPHRASE}`, /Remove that space/], ["P@ssw0rd2024!", /too easy to guess/]]) {
+        await fillIn(page, { passphrase });
+        assert.match((await hide(page)).error, error);
+      }
+    });
+
+    test("checks the size at once, and offers what would fit", async () => {
+      const page = await open();
+      await fillIn(page, { cover: photo, secret: write("18k", noise(18, 18_000)), isRobust: true });
+      await page.locator("#fit").getByText(/too large.*No, I send it as a file/).waitFor();
+      // This needs two bits of each sample.
+      const secret = write("large.pdf", noise("large", 1_000_000));
+      await fillIn(page, { secret, isRobust: false });
+      assert.match((await hide(page)).error, /holds 38\.8 KiB\. As a PNG it can hold 1\.48 MiB/);
+      assert.deepEqual(withCommand(await hide(page, "#use-png")), asExtracted(secret));
+    });
+
+    test("shows the progress of an embed, and cancels it", async () => {
+      const page = await open();
+      await fillIn(page, { cover: photo, message: "noon" });
+      const states = await page.evaluate(() => {
+        const { terminate } = Worker.prototype;
+        let endedWorkers = 0;
+        document.getElementById("embed").click();
+        const wasBusy = document.querySelector("progress").checkVisibility();
+        Worker.prototype.terminate = function () {
+          endedWorkers += 1;
+          terminate.call(this);
+        };
+        document.getElementById("cancel").click();
+        return [wasBusy, document.querySelector("progress").checkVisibility(), endedWorkers];
+      });
+      assert.deepEqual(states, [true, false, 1]);
+      await fillIn(page, { message: "dusk" });
+      assert.equal(withCommand(await hide(page)).base64, btoa("dusk"));
     });
 
     test("shows text as text, and says if no passphrase protected it", async () => {
@@ -246,9 +403,8 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
     test("saves the file", async () => {
       const page = await open();
       await withReader(page, { image: keyed, key });
-      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#save")]);
-      assert.equal(download.suggestedFilename(), basename(note));
-      assert.deepEqual(readFileSync(await download.path()), readFileSync(note));
+      const saved = await download(page, "#save");
+      assert.deepEqual([saved.name, saved.bytes], [basename(note), readFileSync(note)]);
     });
 
     for (const colorScheme of ["light", "dark"]) {
@@ -257,11 +413,18 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
         await page.evaluate(readFileSync(createRequire(import.meta.url).resolve("axe-core"), "utf8"));
         const image = join(dir, `${"long".repeat(30)}.png`);
         copyFileSync(testdata("directory.png"), image);
-        for (const one of [{ image }, { image: keyed, key }, { image: keyed }]) {
-          await withReader(page, one);
+        const assertFits = async () => {
           assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360);
           assert.deepEqual(await page.evaluate(async () => (await axe.run()).violations.map((it) => it.id)), []);
+        };
+        for (const one of [{ image }, { image: keyed, key }, { image: keyed }]) {
+          await withReader(page, one);
+          await assertFits();
         }
+        await fillIn(page, { cover: photo, secret: image });
+        assert.equal((await hide(page)).error, undefined);
+        await assertFits();
+        assert.ok(await page.$eval("#new-passphrase", (input) => input.scrollWidth <= input.clientWidth), "the passphrase is cut off");
       });
     }
   });

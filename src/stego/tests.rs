@@ -80,7 +80,7 @@ fn params<'a>(cover: &'a [u8], secret: &'a [u8], bits: u8) -> EmbedParams<'a> {
 
 #[test]
 fn size_check_agrees_with_the_embed() {
-    let passphrase = Passphrase::generate([7; 12]);
+    let passphrase = Passphrase::new("ladder violet oyster mango quartz".to_owned()).unwrap();
     for (kind, method) in [
         (EmbedKind::Ordinary, Some(Method::Lsb)),
         (EmbedKind::Ordinary, Some(Method::Jpeg)),

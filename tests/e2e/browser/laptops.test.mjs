@@ -153,6 +153,9 @@ test("a visitor gets no form that would fail, but a link to the own node", async
     await page.getByRole("link", { name: "Open the page of n2" }).click();
     await page.waitForURL("http://127.0.0.1:8081/#/mark");
     await textIs(page, "#view-mark .if-needs-token", /stegcluster status/);
+    await page.click("#view-mark .if-needs-token button");
+    await page.fill("#token-input", await readFile(path.join(dir, "n2/.local/share/stegcluster/node/admin.token"), "utf8"));
+    await page.keyboard.press("Enter");
     await page.fill("#mark-names", "anna");
     await textIs(page, "#mark-list", /^1 recipient/);
     assert.doesNotMatch(await page.innerText("body"), /not encrypted/);

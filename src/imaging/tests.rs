@@ -193,7 +193,8 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
         (*b"iCCP", profile.to_vec()),
         (*b"cICP", vec![9, 16, 0, 1]),
     ];
-    assert_eq!(ancillary(MetadataPolicy::Drop), colour);
+    // This profile is unreadable, so nothing shows that it is anonymous.
+    assert_eq!(ancillary(MetadataPolicy::Drop), [&colour[..2], &colour[3..]].concat());
     let kept = ancillary(MetadataPolicy::Keep);
     assert_eq!(kept[..4], colour);
     let kinds: Vec<&[u8; 4]> = kept[4..].iter().map(|(kind, _)| kind).collect();
@@ -208,8 +209,7 @@ fn colour_chunks_are_kept_and_identifying_chunks_are_opt_in() {
 #[test]
 fn jpeg_icc_profile_becomes_a_chunk_and_its_orientation_does_not() {
     use image::ImageEncoder;
-    let mut profile = vec![0; 200];
-    profile[16..20].copy_from_slice(b"RGB ");
+    let mut profile = stegcluster_fixtures::images::srgb_profile();
     let mut file = Vec::new();
     let mut encoder = image::codecs::jpeg::JpegEncoder::new(&mut file);
     encoder.set_exif_metadata(EXIF_ROTATE_90.to_vec()).unwrap();

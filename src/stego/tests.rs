@@ -642,7 +642,7 @@ fn encrypted_stego_png_matches_the_image_crate_output() {
     use image::codecs::jpeg::JpegEncoder;
     use image::codecs::png::PngEncoder;
 
-    let profile = [&[0; 16][..], b"RGB ", &[0; 180]].concat();
+    let profile = stegcluster_fixtures::images::srgb_profile();
     let mut jpeg = Vec::new();
     let mut encoder = JpegEncoder::new(&mut jpeg);
     encoder.set_icc_profile(profile.clone()).unwrap();

@@ -84,7 +84,8 @@ impl ImageMetadata {
             Self { colour: self.colour.clone(), fields: self.fields.filtered(output, policy) };
         if let Some(index) = kept.colour.iter().position(|chunk| chunk.kind == *b"iCCP") {
             if let Some(profile) = self.profile() {
-                kept.colour[index] = Chunk::profile(&profile);
+                let anonymous = policy.hides_sender(output).then(|| icc::anonymous(&profile));
+                kept.colour[index] = Chunk::profile(&anonymous.flatten().unwrap_or(profile));
             } else {
                 kept.colour.remove(index);
                 kept.fields.report(Loss::ColourProfile);
@@ -94,11 +95,21 @@ impl ImageMetadata {
         (kept, losses)
     }
 
-    /// Like [`Self::filtered`], for a stego PNG. Its profile is copied without inflating it.
+    /// Like [`Self::filtered`], for a stego PNG. A profile that may stay keeps its chunk.
     pub fn for_stego(&self, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
+        if policy.hides_sender(OutputKind::StegoImage) && self.has_personal_profile() {
+            return self.filtered(OutputKind::StegoImage, policy);
+        }
         let mut fields = self.fields.filtered(OutputKind::StegoImage, policy);
         let losses = std::mem::take(&mut fields.losses);
         (Self { colour: self.colour.clone(), fields }, losses)
+    }
+
+    /// Returns true if the profile, or the name of its chunk, may say who has made the image.
+    fn has_personal_profile(&self) -> bool {
+        let Some(chunk) = self.colour_chunk(b"iCCP") else { return false };
+        let name = chunk.split(|byte| *byte == 0).next().unwrap_or_default();
+        !icc::is_common_name(name) || self.profile().is_none_or(|it| icc::anonymous(&it).is_some())
     }
 
     /// Returns the metadata as PNG chunks, in file order. Like the other writers, it keeps a GPS

@@ -127,15 +127,15 @@ impl Fields {
         }
     }
 
-    /// Returns the fields that `policy` allows in `output`. Does not report a loss that the user
-    /// asked for.
+    /// Returns the fields that `policy` allows in `output`. Of what it removes, it reports only
+    /// the position of a marked copy that keeps its other fields.
     pub fn filtered(&self, output: OutputKind, policy: MetadataPolicy) -> Self {
         let mut kept = self.clone();
         if output == OutputKind::StegoImage {
             kept.texts.retain(|property, _| !property.is_only_for_copies());
         }
-        let is_default = output == OutputKind::MarkedCopy && policy == MetadataPolicy::NoLocation;
-        if is_default && kept.has_position() {
+        let keeps_others = output == OutputKind::MarkedCopy && policy == MetadataPolicy::NoLocation;
+        if keeps_others && kept.has_position() {
             kept.report(Loss::Gps);
         }
         match policy {

@@ -46,7 +46,8 @@ pub fn filter_jpeg(
     }
     let orientation = raw.blocks.exif.iter().find_map(|block| Orientation::from_exif_chunk(block));
     let orientation = orientation.unwrap_or(Orientation::NoTransforms);
-    let copy = rebuild(file, raw.jfif, orientation, profile, &fields);
+    let anonymous = profile.filter(|_| policy.hides_sender(output)).and_then(icc::anonymous);
+    let copy = rebuild(file, raw.jfif, orientation, anonymous.as_deref().or(profile), &fields);
     (copy, [container_losses(file), fields.losses].concat())
 }
 

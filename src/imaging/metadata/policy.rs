@@ -23,6 +23,11 @@ pub enum OutputKind {
 }
 
 impl MetadataPolicy {
+    /// Returns true if not even the colour profile of `output` may say who has made the image.
+    pub(super) fn hides_sender(self, output: OutputKind) -> bool {
+        self == Self::Drop && output == OutputKind::StegoImage
+    }
+
     /// Returns the policy for the user's `choice`, or else the default of this kind of `output`.
     pub fn new(output: OutputKind, choice: Option<Metadata>) -> Self {
         match (choice, output) {

@@ -383,6 +383,35 @@ fn drop_keeps_only_what_affects_rendering() {
 }
 
 #[test]
+fn stego_image_has_the_colours_of_a_personal_profile_and_nothing_else() {
+    let mut personal = stegcluster_fixtures::images::srgb_profile();
+    assert_eq!(super::icc::anonymous(&personal), None);
+    let name = memchr::memmem::find(&personal, b"sRGB IEC").unwrap();
+    personal[name..][..3].copy_from_slice(b"Ida");
+    personal.extend(b"Ida's serial number\0");
+    let size = personal.len() as u32;
+    personal[..4].copy_from_slice(&size.to_be_bytes());
+
+    let file = jpeg(&icc(&personal));
+    let in_jpeg = super::filter_jpeg(&file, StegoImage, Drop).0;
+    let in_png = ImageMetadata::from_jpeg(&file, false).for_stego(Drop).0.chunks();
+    let in_png = in_png.iter().find(|chunk| chunk.kind == *b"iCCP").unwrap();
+    let kept = super::chunks::inflate_profile(&in_png.content).unwrap();
+    assert_eq!(in_jpeg, jpeg(&icc(&kept)));
+    assert!(!contains_any(&kept, &[b"Ida", b"Hewlett"]));
+    let colours = |profile| {
+        let parsed = moxcms::ColorProfile::new_from_slice(profile).unwrap();
+        format!("{:?}", (parsed.colorant_matrix(), parsed.red_trc, parsed.media_white_point))
+    };
+    assert_eq!(colours(&kept), colours(&personal));
+
+    // No profile, however short or damaged, makes this panic.
+    for end in 129..personal.len() {
+        super::icc::anonymous(&personal[..end]);
+    }
+}
+
+#[test]
 fn resolution_is_kept_and_follows_the_rotation() {
     let tags: [Field<'_>; 3] = [
         (0x0112, 3, &[0, 6]),

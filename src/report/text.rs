@@ -68,8 +68,9 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
     let findings = proved_findings(response);
     let mut entries = Vec::new();
     if findings.len() > 1 {
-        let copies = findings.iter().flat_map(|finding| &finding.copies);
-        let names = copies.map(|view| recipient(view)).unique().join(", ");
+        let copies = findings.iter().flat_map(|finding| &finding.copies).collect_vec();
+        let latest = copies.iter().filter(|view| !copies.iter().any(|it| view.is_parent_of(it)));
+        let names = latest.map(|view| recipient(view)).unique().join(", ");
         let mut entry = Entry::new(format!(
             "shows {} marked images, with the watermarks of the copies made for {names}",
             findings.len()

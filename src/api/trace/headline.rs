@@ -1,5 +1,5 @@
-//! Words whose watermark a traced file has. The terminal, the report and the dashboard all show
-//! this sentence.
+//! Builds the headline that says whose watermark a traced file has. The terminal, the report and the
+//! dashboard all show it.
 //!
 //! Only an identical file *is* a copy. Any other one may be a blend of a published copy with
 //! something else, and no test can tell that from a leak.
@@ -31,7 +31,8 @@ impl TraceResponse {
                 format!("has the watermark of {}{}", copy_for(&latest), source(&earlier))
             }
             (None, _) => {
-                format!("has the watermarks of {}, mixed in one image", copy_for(&copies))
+                let mixed = copy_for(&latest);
+                format!("has the watermarks of {mixed}, mixed in one image{}", source(&earlier))
             }
         })
     }

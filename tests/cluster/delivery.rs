@@ -180,7 +180,8 @@ fn copy_that_cannot_be_whole_gets_no_record() {
 
     // This is what a power cut has left of a run of version 0.7.0.
     let empty = "cd new/out; rm manifest.csv; mkdir -p ida; touch manifest.csv ida/a.png; cd ../..";
-    office.expect(&format!("{empty}; {MARK}"), 0, "(1 copy, 0 weak)");
+    office.expect(&format!("{empty}; {MARK}"), 1, "ida/a.png exists already");
+    office.expect(&format!("{MARK} --force"), 0, "(1 copy, 0 weak)");
 }
 
 #[test]
@@ -323,9 +324,9 @@ fn backup_arrives_unchanged_or_is_refused() {
     }
     let secret = office.cluster.nodes[0].data_dir.join("cluster.secret");
     let secret = secret.display();
-    let verify =
-        format!("cat '{secret}' | $S backup verify piped --cluster-secret-file /dev/stdin");
-    office.expect(&verify, 0, "1 watermark key decrypted");
+    let with_secret = |args| format!("cat '{secret}' | $S {args} --cluster-secret-file /dev/stdin");
+    office.expect(&with_secret("backup create --out sealed"), 0, "sealed with a secret");
+    office.expect(&with_secret("backup verify sealed"), 0, "1 watermark key decrypted");
 
     for (script, error) in [
         ("$S backup create --out -", "would corrupt it"),

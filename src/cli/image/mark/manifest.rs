@@ -7,8 +7,9 @@
 //! otherwise appends to it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use itertools::Itertools as _;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
+use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
 use crate::files::{self, EscapedPath as _};
@@ -43,6 +45,13 @@ pub struct Manifest {
     /// The index of the row of each copy, by its path relative to `dir`. Also has the paths of
     /// [`Self::withhold`], although their rows show none.
     row_by_file: HashMap<String, usize>,
+    /// The index of each row of an earlier run, by its record.
+    row_by_record: HashMap<String, usize>,
+    /// The paths of earlier runs, by their lower case.
+    spellings: HashMap<String, Vec<String>>,
+    /// The indexes of the withheld rows whose copies were gone already. Their names may now be those
+    /// of other people.
+    without_copy: BTreeSet<usize>,
     saved: Saved,
     /// The directory, which is locked against other runs.
     _lock: Option<File>,
@@ -67,29 +76,54 @@ impl Manifest {
     /// It cannot be read or written. It is never replaced then, because only its rows have the
     /// addresses.
     pub fn open(dir: &Path) -> Result<Self> {
+        Self::read(dir, lock(dir)?)
+    }
+
+    /// Like [`Self::open`], but returns `None` unless `dir` has a manifest of ours that lists one of
+    /// `paths`.
+    pub fn open_if_it_lists<'a>(
+        dir: &Path,
+        mut paths: impl Iterator<Item = &'a Path>,
+    ) -> Result<Option<Self>> {
         let path = dir.join(MANIFEST_NAME);
+        if !path.is_file() {
+            return Ok(None);
+        }
         let lock = lock(dir)?;
-        // This refuses a pipe, which would block a reader.
+        let rows = read_rows(&path).unwrap_or_default();
+        let files: BTreeSet<&str> = rows.iter().map(|row| row[FILE_COLUMN].as_str()).collect();
+        let is_listed = paths.any(|path| files.contains(relative(dir, path).as_str()));
+        is_listed.then(|| Self::read(dir, lock)).transpose()
+    }
+
+    fn read(dir: &Path, lock: Option<File>) -> Result<Self> {
+        let path = dir.join(MANIFEST_NAME);
+        // A pipe would block a reader.
+        let is_usable = path.is_file() || !path.exists();
+        ensure!(is_usable, "{} is not a regular file; rename or delete it", path.escaped());
         Destination::open(&path, true)?;
         let rows = read_rows(&path)?;
-        let files = rows.iter().map(|row| row[FILE_COLUMN].clone()).zip(0..);
+        if !rows.is_empty() {
+            // Some file systems have no modes.
+            let _ = fs::set_permissions(&path, Permissions::from_mode(PRIVATE_MODE));
+        }
+        let index = |column: usize| {
+            let cells = rows.iter().map(|row| row[column].clone()).zip(0..);
+            cells.filter(|(cell, _)| !cell.is_empty()).collect()
+        };
         Ok(Self {
             dir: dir.to_owned(),
-            row_by_file: files.filter(|(file, _)| !file.is_empty()).collect(),
+            row_by_file: index(FILE_COLUMN),
+            row_by_record: index(RECORD_COLUMN),
+            spellings: rows
+                .iter()
+                .map(|row| row[FILE_COLUMN].clone())
+                .into_group_map_by(|file| file.to_lowercase()),
+            without_copy: BTreeSet::new(),
             saved: Saved::Earlier(rows.len()),
             rows,
             _lock: lock,
         })
-    }
-
-    /// Returns true if `dir` has a manifest of ours that lists one of `paths`.
-    pub fn lists_any<'a>(dir: &Path, paths: impl Iterator<Item = &'a Path>) -> bool {
-        let path = dir.join(MANIFEST_NAME);
-        if !path.is_file() {
-            return false;
-        }
-        let paths: BTreeSet<String> = paths.map(|path| relative(dir, path)).collect();
-        read_rows(&path).is_ok_and(|rows| rows.iter().any(|row| paths.contains(&row[FILE_COLUMN])))
     }
 
     /// Returns true if it lists no copy.
@@ -109,27 +143,49 @@ impl Manifest {
         if indexes.is_empty() {
             return Ok(());
         }
-        indexes.into_iter().for_each(|index| self.set_file(index, ""));
+        for index in indexes {
+            if !self.has_copy(&self.rows[index]) {
+                self.without_copy.insert(index);
+            }
+            self.set_file(index, "");
+        }
         self.rewrite()
+    }
+
+    /// Checks that the copy with this `record` is not listed with another address. A killed run may
+    /// have left its row without a file, so that [`Self::check_addresses`] cannot know.
+    pub fn check_owner(&self, recipient: &ListedRecipient, record: &RecordId) -> Result<()> {
+        let row = self.row_by_record.get(record.as_str()).map(|&index| &self.rows[index]);
+        match row.filter(|row| !row[EMAIL_COLUMN].is_empty()).zip(recipient.email.as_ref()) {
+            Some((row, new)) => self.check_address(row, new),
+            None => Ok(()),
+        }
     }
 
     /// Lists the copy at `path`, which begins with the manifest's directory.
     pub fn insert(&mut self, recipient: &ListedRecipient, path: &Path, record: &RecordId) {
         let file = relative(&self.dir, path);
-        let earlier = self.row_by_file.get(&file).map(|&index| (index, &self.rows[index]));
-        let namesake = earlier.filter(|(_, row)| row[RECIPIENT_COLUMN] == recipient.name.as_str());
-        let known_email = || Some(namesake?.1[EMAIL_COLUMN].clone());
+        let at_path = self.row_by_file.get(&file).copied();
+        // A user may have duplicated a copy, and its row must then keep its own file.
+        let is_here =
+            |index: &usize| at_path == Some(*index) || self.rows[*index][FILE_COLUMN].is_empty();
+        let has_record = |index: &usize| self.rows[*index][RECORD_COLUMN] == record.as_str();
+        let by_record = || self.row_by_record.get(record.as_str()).copied().filter(is_here);
+        let own = at_path.filter(has_record).or_else(by_record);
+        let replaced = at_path.filter(|index| !self.without_copy.contains(index));
+        let earlier = own.or(replaced).map(|index| &self.rows[index]);
+        let namesake = earlier.filter(|row| row[RECIPIENT_COLUMN] == recipient.name.as_str());
+        let known_email = || Some(namesake?[EMAIL_COLUMN].clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
         let row = [recipient.name.to_string(), email, file.clone(), record.to_string()];
-        match namesake {
-            Some((index, listed)) if listed[RECORD_COLUMN] == row[RECORD_COLUMN] => {
-                self.set_row(index, row);
-            }
-            Some(_) | None => {
-                self.unlist(&file);
-                self.row_by_file.insert(file, self.rows.len());
-                self.rows.push(row);
-            }
+        if own.is_none() || own != at_path {
+            self.unlist(&file);
+        }
+        self.unlist_other_spellings(&file);
+        self.row_by_file.insert(file, own.unwrap_or(self.rows.len()));
+        match own {
+            Some(index) => self.set_row(index, row),
+            None => self.rows.push(row),
         }
     }
 
@@ -139,6 +195,17 @@ impl Manifest {
         let listed = self.row_by_file.get(&file).map(|&it| self.rows[it][RECORD_COLUMN].as_str());
         if listed != record.map(RecordId::as_str) {
             self.unlist(&file);
+        }
+    }
+
+    /// Unlists the paths that now lead to `file`, because the file system ignores case. FUSE gives
+    /// each spelling an inode of its own, so only the content tells.
+    fn unlist_other_spellings(&mut self, file: &str) {
+        for other in self.spellings.get(&file.to_lowercase()).cloned().unwrap_or_default() {
+            let read = |file: &str| fs::read(self.dir.join(file)).ok();
+            if other != file && read(&other).is_some_and(|bytes| Some(bytes) == read(file)) {
+                self.unlist(&other);
+            }
         }
     }
 
@@ -227,14 +294,9 @@ impl Manifest {
         let path = self.path().escaped();
         let rows =
             self.rows.iter().filter(|row| !row[EMAIL_COLUMN].is_empty() && self.has_copy(row));
-        for [name, email, ..] in rows {
+        for row @ [name, email, ..] in rows {
             match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
-                (Some(new), _) => ensure!(
-                    new.eq_ignore_ascii_case(email),
-                    "{path} lists {name} with the address {email}, not {new}. If these are two \
-                     people, give the new person a different name in your list. If the address \
-                     has changed, correct it in {path}"
-                ),
+                (Some(new), _) => self.check_address(row, new)?,
                 (None, Some(new)) => bail!(
                     "{path} lists {email} as {name}, not as {new}, so this address would get its \
                      copies twice. Change the name in your list back to {name}. If another person \
@@ -244,6 +306,17 @@ impl Manifest {
                 (None, None) => {}
             }
         }
+        Ok(())
+    }
+
+    fn check_address(&self, [name, email, ..]: &Row, new: &str) -> Result<()> {
+        let path = self.path().escaped();
+        ensure!(
+            new.eq_ignore_ascii_case(email),
+            "{path} lists {name} with the address {email}, not {new}. If these are two people, give \
+             the new person a different name in your list. If the address has changed, correct it \
+             in {path}"
+        );
         Ok(())
     }
 
@@ -297,7 +370,7 @@ fn to_csv(rows: &[Row]) -> Result<Vec<u8>> {
 
 /// Returns no rows if the file at `path` is missing or empty.
 fn read_rows(path: &Path) -> Result<Vec<Row>> {
-    if !path.exists() || files::is_empty(path) {
+    if !path.exists() || path.metadata().is_ok_and(|file| file.len() == 0) {
         return Ok(Vec::new());
     }
     parse(&files::read(path, u64::MAX)?).with_context(|| {
@@ -343,7 +416,7 @@ mod tests {
     fn rows_after(dir: &Path, work: impl FnOnce(&mut Manifest)) -> String {
         let mut manifest = Manifest::open(dir).unwrap();
         work(&mut manifest);
-        let file = std::fs::read_to_string(manifest.path()).unwrap();
+        let file = fs::read_to_string(manifest.path()).unwrap();
         file.strip_prefix("recipient,email,file,record\n").unwrap().to_owned()
     }
 
@@ -375,12 +448,55 @@ mod tests {
         });
         let rows = rows_after(dir.path(), |it| {
             it.withhold(paths.iter().map(PathBuf::as_path)).unwrap();
-            let if_killed = std::fs::read_to_string(it.path()).unwrap();
+            let if_killed = fs::read_to_string(it.path()).unwrap();
             assert!(if_killed.ends_with("ida,i@x.org,,r1\ntom,t@x.org,,r2\n"), "{if_killed}");
             list(it, "ida,new@x.org", "a", "r3");
             it.finish().unwrap();
         });
         assert_eq!(rows, "ida,i@x.org,,r1\ntom,t@x.org,b,r2\nida,new@x.org,a,r3\n");
+    }
+
+    #[test]
+    fn copy_that_a_killed_run_has_withheld_gets_its_row_back_and_no_other_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        rows_after(dir.path(), |it| list(it, "ida,i@x.org", "a", "r1"));
+        rows_after(dir.path(), |it| it.withhold([&*dir.path().join("a")].into_iter()).unwrap());
+        let rows = rows_after(dir.path(), |it| {
+            let namesake = RecipientList::parse(b"name,email\nida,other@x.org", &[]).unwrap();
+            it.check_owner(&namesake.recipients[0], &"r1".parse().unwrap()).unwrap_err();
+            list(it, "ida,", "a", "r1");
+            it.finish().unwrap();
+        });
+        assert_eq!(rows, "ida,i@x.org,a,r1\n");
+    }
+
+    #[test]
+    fn new_copy_inherits_an_address_only_from_a_copy_that_it_replaces() {
+        for (exists, address) in [(true, "i@x.org"), (false, "")] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("a");
+            if exists {
+                fs::write(&path, "copy").unwrap();
+            }
+            rows_after(dir.path(), |it| list(it, "ida,i@x.org", "a", "r1"));
+            let rows = rows_after(dir.path(), |it| {
+                it.withhold([path.as_path()].into_iter()).unwrap();
+                list(it, "ida,", "a", "r2");
+            });
+            assert_eq!(rows, format!("ida,i@x.org,,r1\nida,{address},a,r2\n"));
+        }
+    }
+
+    #[test]
+    fn other_spelling_of_a_path_leaves_its_row_only_if_it_leads_to_the_new_copy() {
+        for (content, file) in [("new", ""), ("old", "A")] {
+            let dir = tempfile::tempdir().unwrap();
+            rows_after(dir.path(), |it| list(it, "ida,", "A", "r1"));
+            fs::write(dir.path().join("a"), "new").unwrap();
+            fs::write(dir.path().join("A"), content).unwrap();
+            let rows = rows_after(dir.path(), |it| list(it, "tom,", "a", "r2"));
+            assert_eq!(rows, format!("ida,,{file},r1\ntom,,a,r2\n"));
+        }
     }
 
     #[test]
@@ -400,7 +516,7 @@ mod tests {
     #[test]
     fn foreign_file_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join(MANIFEST_NAME), "name,email\n").unwrap();
+        fs::write(dir.path().join(MANIFEST_NAME), "name,email\n").unwrap();
         assert!(Manifest::open(dir.path()).is_err());
     }
 

@@ -249,7 +249,7 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let client = watermark_client(cluster.watermark_servers()?);
     warn_of_old_nodes(&cluster, client.servers());
     for (root, manifest) in &manifests {
-        let is_replaced = |path: &&Path| args.force || !path.exists() || files::is_empty(path);
+        let is_replaced = |path: &&Path| args.force || !path.exists();
         manifest.lock().withhold(targets_in(root, &jobs).filter(is_replaced))?;
     }
     let marker = Marker {
@@ -327,19 +327,19 @@ fn open_manifests(
     delivery: &Delivery,
     jobs: &[Job<Result<ImagePlan>>],
 ) -> Result<BTreeMap<PathBuf, Mutex<Manifest>>> {
-    let needs_manifest = |root: &&PathBuf| match delivery.layout {
-        // A manifest of an earlier run must not list a path that gets another copy.
-        Layout::Flat => {
-            args.for_file.is_some() || Manifest::lists_any(root, targets_in(root, jobs))
-        }
-        Layout::ByRecipient => true,
-        Layout::Stdout => false,
-    };
     let roots = jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.root).unique();
     let mut manifests = BTreeMap::new();
     // All runs take their locks in the same order, so none waits for another in a cycle.
-    for root in roots.filter(needs_manifest).sorted_by_key(|root| plan::resolved(root)) {
-        let manifest = Manifest::open(root)?;
+    for root in roots.sorted_by_key(|root| plan::resolved(root)) {
+        let manifest = match delivery.layout {
+            Layout::Stdout => None,
+            // A manifest of an earlier run must not list a path that gets another copy.
+            Layout::Flat if args.for_file.is_none() => {
+                Manifest::open_if_it_lists(root, targets_in(root, jobs))?
+            }
+            Layout::Flat | Layout::ByRecipient => Some(Manifest::open(root)?),
+        };
+        let Some(manifest) = manifest else { continue };
         manifest.check_addresses(delivery.recipients)?;
         manifests.insert(root.clone(), Mutex::new(manifest));
     }
@@ -378,6 +378,16 @@ impl Marker<'_> {
             && let Some(copy) = outcomes.iter().rev().find_map(CopyOutcome::record)
         {
             self.originals.lock().extend(ListedOriginal::new(path, self.cluster, copy));
+        }
+        if let Some(manifest) = self.manifests.get(&root) {
+            let manifest = manifest.lock();
+            for (to, outcome) in self.delivery.recipients.iter().zip(&mut outcomes) {
+                if let Some(Err(error)) =
+                    outcome.record().map(|it| manifest.check_owner(to, &it.id))
+                {
+                    *outcome = CopyOutcome::Unwritable(error);
+                }
+            }
         }
         self.report(&source, &targets, &outcomes, messages)?;
         if let Some(manifest) = self.manifests.get(&root)
@@ -426,8 +436,7 @@ impl Marker<'_> {
             CopyAction::Block(conflict) => Ok(CopyOutcome::Blocked(conflict)),
             // Check first that the file can be written, or the ledger would record a useless copy.
             CopyAction::Write => {
-                let opened =
-                    Destination::open(&target.path, force || files::is_empty(&target.path));
+                let opened = Destination::open(&target.path, force);
                 match opened.and_then(|destination| destination.prepare().map(|()| destination)) {
                     Ok(destination) => self.write_copy(source, to, target, &destination),
                     Err(error) => Ok(CopyOutcome::Unwritable(error)),
@@ -438,7 +447,7 @@ impl Marker<'_> {
 
     /// Reads the file at `target`, and looks it up in the ledger.
     fn inspect(&self, source: &Source, target: &CopyPath) -> Result<Existing> {
-        if is_stdio(&target.path) || !target.path.is_file() || files::is_empty(&target.path) {
+        if is_stdio(&target.path) || !target.path.is_file() {
             return Ok(Existing::Nothing);
         }
         let sha256 = Digest::sha256(&read(&target.path, DECODE_BYTES_MAX)?);

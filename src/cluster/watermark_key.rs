@@ -71,7 +71,7 @@ impl WatermarkKey {
     }
 
     /// Encrypts each key for a backup. Each ciphertext also authenticates the ids of all keys, so
-    /// that none can be removed or moved without the secret.
+    /// that only somebody who knows `secret` can remove or move one.
     pub fn seal_all(keys: &[Self], secret: &ClusterSecret) -> Vec<String> {
         let ids = digest_ids(&keys.iter().map(Self::id).collect::<Vec<_>>());
         keys.iter().map(|key| key.seal(secret, &ids)).collect()

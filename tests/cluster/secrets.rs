@@ -9,16 +9,14 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster_cluster::ledger::backup::BackupHeader;
 use stegcluster_cluster::watermark_key::WatermarkKey;
-use stegcluster_ops::client::StopSignal;
-use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
 use tempfile::TempDir;
 
 use crate::support::{
-    BINARY, Client, Cluster, Field, Node, Process, Reply, TIMEOUT, command, commit_all, free_port,
+    Client, Cluster, Field, Node, Process, Reply, TIMEOUT, command, commit_all, free_port,
     multipart, poll, serial_lock, write_private,
 };
-use crate::watermarks::expect;
+use crate::watermarks::{expect, run};
 
 const SECRET: &str = "S3CR3T-content-that-nobody-may-read-but-its-owner";
 const PASSPHRASE: &str = "p4ssphr4se-of-the-one-who-hides";
@@ -103,42 +101,26 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     let dir = TempDir::new().unwrap();
     let secret_file = dir.path().join("cluster-secret");
     write_private(&secret_file, CLUSTER_SECRET);
-    let plan = FleetConfig {
-        binary: Some(BINARY.into()),
-        extra_args: ["--log", "trace", "--cluster-secret-file", &secret_file.display().to_string()]
-            .map(Into::into)
-            .to_vec(),
-        ..FleetConfig::new(3)
-    };
-    let mut fleet = Fleet::new(plan, &StopSignal::new()).unwrap();
-    fleet.start_all().unwrap();
-    fleet.wait_formed(TIMEOUT, &StopSignal::new()).unwrap();
+    let secret_file = format!("secret_file={}", secret_file.display());
+    let mut cluster = Cluster::formed(3, &["log.filter=trace", &secret_file]);
     let mut outputs: Vec<(String, Vec<u8>)> = Vec::new();
-    let client = |number: usize| {
-        let port = fleet.servers().nth(number).address().rsplit(':').next().unwrap();
-        Client::new("127.0.0.1", port.parse().unwrap()).with_data_dir(&fleet.dir().join("n1"))
-    };
+    let client = |number: usize| cluster.nodes[number].client.clone();
     let copy = crate::watermarks::mark(&client(0).with_timeout(TIMEOUT * 4), "anna");
     let key = exercise_watermark_key(&client(0), &mut outputs);
-    for number in 0..fleet.len() {
+    for number in 0..cluster.nodes.len() {
         outputs.extend(exercise_node(number, &client(number)));
     }
     // Core dumps must be disabled, because they would contain secrets.
     #[cfg(target_os = "linux")]
-    for number in 0..fleet.len() {
-        let limits = format!("/proc/{}/limits", fleet.pid(number).unwrap());
+    for node in &cluster.nodes {
+        let limits = format!("/proc/{}/limits", node.pid());
         let limits = std::fs::read_to_string(limits).unwrap();
         let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
         assert_eq!(core.split_whitespace().nth(4), Some("0"), "{core}");
     }
-    let servers = fleet.servers().iter().map(|server| server.address()).collect::<Vec<_>>();
-    let args = ["status", "--json", "--servers", &servers.join(",")];
-    let output = command(&args.map(str::to_owned)).output().unwrap();
-    outputs.push(("status".to_owned(), [output.stdout, output.stderr].concat()));
-    for number in 0..fleet.len() {
-        assert!(fleet.stop(number, TIMEOUT).unwrap(), "the node stops by itself");
-    }
-    collect_files(fleet.dir(), &mut outputs);
+    outputs.push(("status".to_owned(), run(&cluster, &["status", "--json"]).1.into()));
+    (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
+    collect_files(cluster.dir(), &mut outputs);
     assert_has_trace_logs(&outputs);
     assert_no_leak(&[SECRET, PASSPHRASE, FILE_NAME, CLUSTER_SECRET], &outputs);
     let images = [stegcluster_stego::default_cover(), &copy];
@@ -191,11 +173,11 @@ fn log_of_the_messages_shows_an_election_and_nothing_private() {
     invited.kill();
 
     let secret_text = SecretText::read(&cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
-    let secret = ClusterSecret::from_bytes(secret_text.expose().as_bytes()).unwrap();
     let backup = cluster.nodes[0].client.get("/api/ledger").unwrap().body;
     let header: BackupHeader =
         serde_json::from_slice(backup.split(|byte| *byte == b'\n').next().unwrap()).unwrap();
-    let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret).unwrap();
+    let public = ClusterSecret::public();
+    let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &public).unwrap();
     assert_eq!(keys.len(), 2);
     (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
 

@@ -30,7 +30,7 @@ const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
 /// nodes then reject each other.
 const PROLOGUE: &[u8] = b"stegcluster peer 1";
-/// The label with which a secret becomes a key. Never change it: every backup is sealed with that
+/// The label with which a secret becomes a key. Never change it: old backups are sealed with that
 /// key.
 const KEY_LABEL: &[u8] = b"stegcluster peer 1";
 /// Begins a text that has the key itself, in base64. See [`ClusterSecret::to_text`].
@@ -215,7 +215,7 @@ impl SecretText {
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         Self::from_file(&super::read(file)?).ok_or_else(|| {
             let cause = "it is corrupt; copy it from the data directory of another member, or from \
-                         where you keep it with your backups";
+                         a copy that you have kept";
             CredentialError::unusable(file, cause)
         })
     }

@@ -3,27 +3,16 @@
 use std::fmt;
 use std::str::FromStr;
 
-use itertools::Itertools as _;
 use stegcluster_api::record::KeyId;
 use stegcluster_types::Digest;
 
-/// The head of the hash chain, and ids of watermark keys: `HASH`, `HASH+KEY` or `HASH+KEY+KEY`.
-///
-/// Keys are not records, so the hash does not cover them. But the ledger's list of keys grows only
-/// at its two ends, and the secret authenticates a backup's list as a whole. So a backup that has
-/// the first and the last key also has all keys between them.
+/// The head of the hash chain, and the id of each watermark key: `HASH+KEY+KEY`. Keys are not
+/// records, so the hash does not cover them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedHead {
     pub hash: Digest,
     /// Empty in a head from `status --json`, or from version 0.1.0.
     pub keys: Vec<KeyId>,
-}
-
-impl SavedHead {
-    /// Returns the head of a ledger with this last hash and this list of keys.
-    pub fn new(hash: Digest, keys: &[KeyId]) -> Self {
-        Self { hash, keys: keys.first().into_iter().chain(keys.last()).copied().dedup().collect() }
-    }
 }
 
 impl fmt::Display for SavedHead {

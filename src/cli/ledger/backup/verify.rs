@@ -189,7 +189,7 @@ impl LaterRecords {
 
 /// Returns the head that an operator should write down.
 pub fn saved_head(header: &BackupHeader) -> SavedHead {
-    SavedHead::new(header.committed.hash, &header.key_ids)
+    SavedHead { hash: header.committed.hash, keys: header.key_ids.clone() }
 }
 
 /// Names [`saved_head`], and counts the records after it.

@@ -14,7 +14,6 @@ use stegcluster_ops::drill::timeline::{IterationReport, Quantiles, TimingStats};
 use stegcluster_ops::drill::{self, DrillPlan, DrillReport, FaultKind, ProgressHooks, evidence};
 use stegcluster_ops::fleet::Fleet;
 use stegcluster_ops::health::address;
-use stegcluster_ops::load::meter::FAILED_PERCENT_MAX;
 use stegcluster_ops::measurement::TIMES;
 
 use crate::exit;
@@ -354,7 +353,7 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     }
     if report.verdict == Verdict::RequestsFailed {
         let no_loss = if summary.acked > 0 { ", but no record was lost" } else { "" };
-        text += &format!("! {FAILED_PERCENT_MAX} % or more of the requests failed{no_loss}\n");
+        text += &format!("! the cluster did not serve its clients{no_loss}\n");
     }
     text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
 }

@@ -68,7 +68,11 @@ fn drill_fails_if_its_requests_fail_and_says_that_no_record_was_lost() {
         assert!(text.contains(part), "{text}");
     }
     let page = std::fs::read_to_string(dir.path().join("drill.html")).unwrap();
-    assert!(page.contains("failed, because too many requests failed, but no record was lost"));
+    assert!(
+        page.contains(
+            "failed, because the cluster did not serve its clients, but no record was lost"
+        )
+    );
     let report: Value = serde_json::from_str(&drill("--json")).unwrap();
     assert_eq!(report["verdict"], "requests_failed", "{report:#}");
 }

@@ -121,6 +121,8 @@ mod tests {
         let mut operations = minute(|_, _| false);
         operations[0].result = OpResult::Failed { cause: String::new() };
         assert_eq!(problems(&operations, 4, None), ["1 of 60 embeds failed"]);
+        operations.extend(minute(|_, _| false));
+        assert_eq!(problems(&operations, 4, None), [""; 0], "that is under 1 %");
     }
 
     #[test]

@@ -129,7 +129,7 @@ pub enum Verdict {
     Passed,
     /// Ctrl-C ended the drill early.
     Interrupted,
-    /// See [`DrillSummary::unserved`] and [`RequestCounts::has_too_many_failures`].
+    /// See [`DrillSummary::unserved`].
     RequestsFailed,
     /// A fault could not be injected, the cluster did not recover from one, or its records could not
     /// be checked.
@@ -145,7 +145,7 @@ impl Verdict {
             Self::Unsafe
         } else if summary.unfinished.is_some() {
             Self::Unfinished
-        } else if !summary.unserved.is_empty() || summary.counts.has_too_many_failures() {
+        } else if !summary.unserved.is_empty() {
             Self::RequestsFailed
         } else if summary.interrupted {
             Self::Interrupted
@@ -192,15 +192,14 @@ mod tests {
     use crate::measurement::Measurement;
 
     #[test]
-    fn one_percent_of_failed_requests_fails_the_drill_but_a_lost_record_counts_more() {
-        let verdict = |ok, failed, lost| {
-            let counts = RequestCounts { ok, failed, ..RequestCounts::default() };
-            Verdict::of(&DrillSummary { counts, lost, ..DrillSummary::default() })
+    fn unserved_requests_fail_the_drill_but_a_lost_record_counts_more() {
+        let verdict = |unserved_kinds, lost| {
+            let unserved = vec![String::new(); unserved_kinds];
+            Verdict::of(&DrillSummary { unserved, lost, ..DrillSummary::default() })
         };
-        assert_eq!(verdict(0, 0, 0), Verdict::Passed);
-        assert_eq!(verdict(100, 1, 0), Verdict::Passed);
-        assert_eq!(verdict(99, 1, 0), Verdict::RequestsFailed);
-        assert_eq!(verdict(99, 1, 1), Verdict::Unsafe);
+        assert_eq!(verdict(0, 0), Verdict::Passed);
+        assert_eq!(verdict(1, 0), Verdict::RequestsFailed);
+        assert_eq!(verdict(1, 1), Verdict::Unsafe);
     }
 
     #[test]

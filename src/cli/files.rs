@@ -93,9 +93,9 @@ pub fn is_image(path: &Path) -> bool {
         || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
 }
 
-/// Returns true if `path` is a regular file without content, such as one that a power cut has left.
-pub fn is_empty(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|file| file.is_file() && file.len() == 0)
+/// Parses a path on the command line. Expands a `~` that no shell has expanded, as in `--out=~/a`.
+pub fn parse_path(path: PathBuf) -> PathBuf {
+    stegcluster_config::user_dirs::expand_tilde(&path, Path::new(""))
 }
 
 /// Returns the entries of `dir`, sorted by name.

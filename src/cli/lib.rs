@@ -23,16 +23,17 @@ mod run_report;
 mod serve;
 mod status;
 
-use std::ffi::OsString;
+use std::any::TypeId;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{
     Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
 use stegcluster_api::advice::Runner;
-use stegcluster_config::user_dirs::expand_tilde;
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::discovery::DiscoveryError;
 
@@ -145,17 +146,16 @@ pub fn run() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Expands a `~` that no shell has expanded, as in `--out=~/copies`.
-fn with_home(argument: OsString) -> OsString {
-    let expand = |path: &str| expand_tilde(path.as_ref(), "".as_ref()).into_os_string();
-    let Some(text) = argument.to_str() else { return argument };
-    match text.split_once('=') {
-        _ if text.starts_with("~/") => expand(text),
-        Some((flag, value)) if flag.starts_with("--") && value.starts_with("~/") => {
-            [format!("{flag}=").into(), expand(value)].into_iter().collect()
+/// Makes `command` and its subcommands read each plain path with [`files::parse_path`].
+fn with_path_parsers(command: clap::Command) -> clap::Command {
+    let with_parser = |arg: Arg| {
+        if arg.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+            arg.value_parser(PathBufValueParser::new().map(files::parse_path))
+        } else {
+            arg
         }
-        _ => argument,
-    }
+    };
+    command.mut_args(with_parser).mut_subcommands(with_path_parsers)
 }
 
 fn parse_and_run() -> anyhow::Result<exit::Code> {
@@ -167,7 +167,8 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     } else {
         command = command.args(global_flags());
     }
-    let matches = match command.try_get_matches_from_mut(std::env::args_os().map(with_home)) {
+    command = with_path_parsers(command);
+    let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         // A usage error, with exit code 2.
         Err(error) if error.use_stderr() => {

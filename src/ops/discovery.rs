@@ -645,17 +645,26 @@ impl Cluster {
         self.with_own_roots(servers).with_relays(relays)
     }
 
+    /// Like [`Self::with_tokens_of`], but nodes that need no token keep the user's addresses.
+    fn with_tokens_unless_open(&self, servers: &Servers, relays: Vec<AdminRelay>) -> Servers {
+        if servers.iter().all(|server| self.status_from(server).is_some_and(|status| status.open)) {
+            self.with_own_roots(servers.clone()).with_relays(relays)
+        } else {
+            self.with_tokens_of(servers, relays)
+        }
+    }
+
     /// Returns the trusted servers for records and keys.
     pub fn ledger_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.trusted_relays();
-        Ok(self.with_tokens_of(&self.trusted_and_readable(&relays)?, relays))
+        Ok(self.with_tokens_unless_open(&self.trusted_and_readable(&relays)?, relays))
     }
 
     /// Like [`Self::ledger_servers`], for `mark` and `trace`. Prefers nodes with a quorum.
     pub fn watermark_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.trusted_relays();
         let servers = self.prefer_quorum(&self.trusted_and_readable(&relays)?);
-        Ok(self.with_tokens_of(&servers, relays))
+        Ok(self.with_tokens_unless_open(&servers, relays))
     }
 
     fn trusted_and_readable(&self, relays: &[AdminRelay]) -> Result<Servers, DiscoveryError> {

@@ -79,7 +79,8 @@ pub struct AuthArgs {
 
 /// Reads the token from the first line of the file at `path`.
 fn read_token(path: &str) -> Result<Token, String> {
-    let line = first_line(Path::new(path)).map_err(|error| format!("{error:#}"))?;
+    let line =
+        first_line(&crate::files::parse_path(path.into())).map_err(|error| format!("{error:#}"))?;
     line.parse::<Token>().map_err(|error| error.to_string())
 }
 

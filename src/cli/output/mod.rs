@@ -6,8 +6,8 @@ pub mod term;
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use console::{Alignment, measure_text_width, pad_str};
@@ -217,11 +217,11 @@ pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Parses the value of `--report`.
-pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
-    let path = PathBuf::from(text);
+/// Parses the value of `--report`. It is no `PathBuf`, because those all get one common parser.
+pub fn html_path(text: &str) -> Result<Arc<Path>, &'static str> {
+    let path = files::parse_path(text.into());
     if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdio(&path) {
-        Ok(path)
+        Ok(path.into())
     } else {
         Err("a report is a web page; use a name that ends with .html")
     }

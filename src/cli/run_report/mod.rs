@@ -7,7 +7,8 @@ pub mod drill;
 
 use std::fs::File;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
@@ -34,8 +35,8 @@ const HEAD_BYTES: u64 = 1024;
 pub struct ReportArgs {
     /// Also write a report with a chart, as one web page that prints well; replaces an earlier
     /// report of this command
-    #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
-    report: Option<PathBuf>,
+    #[arg(long, value_name = "FILE.html", value_hint = clap::ValueHint::AnyPath, value_parser = output::html_path)]
+    report: Option<Arc<Path>>,
     /// Let the report overwrite any file
     #[arg(long, requires = "report", hide_short_help = true)]
     force: bool,

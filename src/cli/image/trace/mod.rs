@@ -9,6 +9,7 @@ mod remembered;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Result;
 use itertools::Itertools as _;
@@ -86,8 +87,8 @@ pub struct TraceArgs {
     /// The page shows the image, the scores and the records, and with --original a thumbnail of
     /// the original. You can hand it to the accused: it has only the recipients that the trace
     /// names.
-    #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
-    report: Option<PathBuf>,
+    #[arg(long, value_name = "FILE.html", value_hint = clap::ValueHint::AnyPath, value_parser = output::html_path)]
+    report: Option<Arc<Path>>,
     /// Overwrite an existing report
     #[arg(long, short, requires = "report")]
     force: bool,

@@ -240,7 +240,7 @@ impl Step {
                                         this machine has no ledger yet"
                 .to_owned(),
             (Self::LocalTrial, _) => {
-                "run `stegcluster serve --local 3 --data-dir cluster`".to_owned()
+                "run `stegcluster serve --local 3 --data-dir ~/cluster`".to_owned()
             }
 
             (Self::AddMachines(node), _) => add_machines(node, runner),

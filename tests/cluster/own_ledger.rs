@@ -16,6 +16,12 @@ fn commands_about_copies_pass_by_a_trial() {
         machines.check("n1", &format!("{MARK} --servers 127.0.0.1:8081"), 1, &["serve --init"]);
         machines.check("n1", MARK, 0, &[]);
         machines.check("n1", "stegcluster backup create --out b.jsonl", 0, &["1 record"]);
+        for command in
+            ["backup restore b.jsonl", "backup create -o c", "records forget --yes --for anna"]
+        {
+            let on_trial = format!("stegcluster {command} --servers 127.0.0.1:8081");
+            machines.check("n1", &on_trial, 1, &["this cluster is a trial"]);
+        }
         machines.check("n1", "stegcluster records list", 0, &["anna"]);
 
         assert!(machines.stop_nodes("n1"));
@@ -56,6 +62,12 @@ fn tilde_is_the_home_directory_and_start_over_keeps_a_link() {
             machines.start_node("n1", "stegcluster serve --init --config=~/etc/node.yaml");
             machines.wait_healthy("n1");
             machines.check("n1", &format!("{MARK} --force '--out=~/copies/'"), 0, &[]);
+            machines.check(
+                "n1",
+                &format!("{MARK} --force -o~ --title '~/x' --json"),
+                0,
+                &["\"~/x"],
+            );
             assert!(machines.stop_nodes("n1"));
             machines.check("n1", "ls copies/*.jpg usb/cluster.secret", 0, &[]);
             machines.check("n1", "stegcluster start-over --data-dir '~/ledger'", 0, &["usb.old-"]);

@@ -34,6 +34,7 @@ impl Service {
         consistency: Consistency,
         offered: Option<ClusterSecret>,
     ) -> Result<mpsc::Receiver<ExportChunk>> {
+        self.require_lasting_ledger()?;
         let ledger = self.ledger_view(consistency).await?;
         let secret = Some(match offered {
             Some(secret) => secret,
@@ -71,10 +72,9 @@ impl Service {
         self.blocking(move || {
             // Only the operator knows what has fed a pipe, such as a password manager.
             let is_pipe = ["/dev/fd", "/dev/stdin", "/proc"].iter().any(|it| file.starts_with(it));
-            if file.starts_with(data_dir) || is_in_a_data_dir(&file) || !(is_pipe || file.exists())
-            {
+            if file.starts_with(data_dir) || is_in_a_data_dir(&file) {
                 Ok(ClusterSecret::public())
-            } else if is_pipe || !file.is_file() {
+            } else if is_pipe || (file.exists() && !file.is_file()) {
                 Ok(secret)
             } else {
                 ClusterSecret::read_matching(&file, &secret.fingerprint())
@@ -91,6 +91,7 @@ impl Service {
     /// A record is invalid or too new for a member, and none was added. Or there is no quorum,
     /// and a prefix of the records may be in the ledger.
     pub async fn restore(&self, mut records: Vec<Record>) -> Result<RestoreResponse> {
+        self.require_lasting_ledger()?;
         records.iter().try_for_each(Record::validate)?;
         let ledger = self.ledger_view(Consistency::Linearizable).await?;
         let format = self.read(Consistency::Stale, |ledger| ledger.format()).await?;

@@ -27,6 +27,7 @@ impl Service {
     /// There is no quorum, or another erasure is running on this node. Some records may have been
     /// erased, and a retry is safe.
     pub async fn forget(&self, name: Recipient, by: Option<TokenName>) -> Result<ForgetResponse> {
+        self.require_lasting_ledger()?;
         let service = self.clone();
         self.detached("erasure", async move {
             let _running = service.inner.erasing.try_lock().map_err(|_| AdminError::Busy)?;

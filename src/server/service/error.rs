@@ -57,7 +57,7 @@ pub enum ServiceError {
     #[error("this node makes no record: {0}")]
     Quota(QuotaError),
     #[error(
-        "this cluster is a trial whose ledger is deleted when it stops, so it marks no copies. Stop \
+        "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies. Stop \
          it, and {}. If your own node runs already, leave out --servers and STEGCLUSTER_SERVERS",
         Step::StartOwnNode
     )]

@@ -41,6 +41,7 @@ impl Service {
     /// # Errors
     /// `retire` has an unknown id, or there is no quorum. Then a retry with `retire` is safe.
     pub async fn rotate_key(&self, retire: Option<&[KeyId]>) -> Result<KeysResponse> {
+        self.require_lasting_ledger()?;
         let keys = self.keys(Consistency::Linearizable).await?.keys;
         let is_unknown = |id: &&KeyId| keys.iter().all(|key| key.id != **id);
         if let Some(&id) = retire.into_iter().flatten().find(is_unknown) {
@@ -70,6 +71,7 @@ impl Service {
     /// # Errors
     /// A key is invalid or cannot be decrypted, and nothing was added. Or there is no quorum.
     pub async fn restore_watermark_keys(&self, request: &WatermarkKeysRequest) -> Result<usize> {
+        self.require_lasting_ledger()?;
         let mut keys = Vec::new();
         if !request.sealed.is_empty() {
             let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, &secret);

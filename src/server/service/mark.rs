@@ -106,9 +106,7 @@ impl Service {
     /// outcome is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
         let MarkRequest { id, image, recipient, title, options, response_form, by } = request;
-        if self.status().temporary {
-            return Err(ServiceError::TemporaryLedger);
-        }
+        self.require_lasting_ledger()?;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         // This also catches up with the leader. The stale reads below rely on that.
         let key = self.active_watermark_key().await?;

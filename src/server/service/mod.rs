@@ -112,7 +112,7 @@ pub struct ServiceDeps {
     /// Counts the messages that this node sends to its peers.
     pub traffic: TrafficCounters,
     pub info: NodeSettings,
-    /// The cluster secret, which encrypts the watermark keys in backups.
+    /// The cluster secret, which encrypts the keys in backups if the operator keeps it in a file.
     pub secret: Keyring,
     /// True if the client port serves HTTPS.
     pub has_tls: bool,

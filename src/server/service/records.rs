@@ -52,6 +52,12 @@ impl Service {
         Ok(receipt)
     }
 
+    /// Fails in a trial cluster, whose ledger is deleted when it stops. A backup or an erasure would
+    /// only seem to succeed there.
+    pub(super) fn require_lasting_ledger(&self) -> Result<()> {
+        if self.status().temporary { Err(ServiceError::TemporaryLedger) } else { Ok(()) }
+    }
+
     /// Like [`Self::submit`], but leaves the comparison with an existing record to the caller.
     pub(super) async fn put(&self, record: Record) -> Result<Receipt> {
         let service = self.clone();

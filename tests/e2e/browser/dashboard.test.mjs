@@ -551,10 +551,12 @@ describe("three nodes", () => {
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
       await page.click("#records-back");
       await textIs(page, "#records-page", /^Page 1$/);
-      await page.fill("#records-search", "robust");
-      await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length === 1);
+      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1000`)).json();
+      const adaptive = records.filter(({ method }) => method === "adaptive").length;
+      await page.fill("#records-search", "adaptive");
+      await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, adaptive);
       await page.click("#records-table tbody button");
-      await textIs(page, "#record-details", /robust/);
+      await textIs(page, "#record-details", /adaptive/);
       await page.click("#record-close");
       await page.fill("#records-search", "no-such-record");
       await textIs(page, "#records-outcome", /Nothing in the ledger matches/);
@@ -1545,7 +1547,8 @@ describe("batches and formats", () => {
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^n1 is healthy/);
-      assert.doesNotMatch(await page.$eval("body", (body) => body.textContent.replace(document.getElementById("drill-command").textContent, "")), flag);
+      const withoutCommands = (body) => ["drill-command", "init-command"].reduce((text, id) => text.replace(document.getElementById(id).textContent, ""), body.textContent);
+      assert.doesNotMatch(await page.$eval("body", withoutCommands), flag);
       const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
       for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
     });
@@ -1567,7 +1570,7 @@ describe("batches and formats", () => {
 
       // Another ledger begins at the same address.
       await cluster.kill("n1");
-      await rm(path.join(cluster.dir, "n1"), { recursive: true });
+      execFileSync(process.env.STEGCLUSTER, ["start-over", "--data-dir", path.join(cluster.dir, "n1")], { stdio: "pipe" });
       cluster.run("n1");
       await cluster.healthy("n1");
       await assertTraceable();
@@ -1718,9 +1721,9 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*use a token with the role embed/);
       await page.click("#forget-token");
-      await page.click("#embed-form button[type=submit]");
       await page.fill("#token-input", embedder);
       await page.keyboard.press("Enter");
+      await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
     });
   } finally {

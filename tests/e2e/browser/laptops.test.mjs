@@ -22,6 +22,7 @@ const ip = (line) => execFileSync("ip", line.split(" "));
 const environment = (id) => ({ ...process.env, HOME: path.join(dir, id) });
 /** Runs a command on laptop 2. */
 const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, args, { env: environment("n2"), stdio: "pipe" });
+const ownToken = async () => (await readFile(path.join(dir, "n2/.local/share/stegcluster/node/admin.token"), "utf8")).trim();
 const isRunning = (child) => child?.exitCode === null && child.signalCode === null;
 
 function serve(id) {
@@ -99,8 +100,7 @@ test("the guide's demonstration: embed on n1, kill it, continue, extract, and wa
 });
 
 test("a node that the page crashes comes back, even the page's own", async () => {
-  const token = await readFile(path.join(dir, "n2/.local/share/stegcluster/node/admin.token"), "utf8");
-  await withPage(`http://127.0.0.1:8081/#token=${token.trim()}`, { hasToken: false }, async (page) => {
+  await withPage(`http://127.0.0.1:8081/#token=${await ownToken()}`, { hasToken: false }, async (page) => {
     await healthyLeader(page);
     await press(page, "Crash n1");
     await textIs(page, "#banner", /n1 is down/);
@@ -128,6 +128,7 @@ test("a visitor gets no form that would fail, but a link to the own node", async
     await page.getByRole("link", { name: "Open the page of n2" }).click();
     await page.waitForURL("http://127.0.0.1:8081/#/mark");
     await textIs(page, "#view-mark .if-needs-token", /stegcluster status/);
+    await page.evaluate((token) => (location.hash = `#token=${token}`), await ownToken());
     await page.fill("#mark-names", "anna");
     await textIs(page, "#mark-list", /^1 recipient/);
     assert.doesNotMatch(await page.innerText("body"), /not encrypted/);

@@ -565,7 +565,7 @@ pub struct NodeReport {
     pub format: Option<u32>,
     /// The path of the data directory on the node's machine.
     pub data_dir: String,
-    /// Where the node reads the secret that encrypts the keys in backups.
+    /// Where the node reads the cluster's secret.
     pub secret_file: String,
     /// The shell command that starts the node again. Null if its own supervisor restarts it. Only
     /// the node's own machine and an admin token get its directory and its flags.

@@ -68,8 +68,8 @@ pub enum DataDirError {
     LessProtection { path: PathBuf, flags: String },
     #[error(
         "the node in {} is a member of a cluster, but has no secret, so it does not start. Copy the \
-         secret of another member, and name the copy with --cluster-secret-file. `stegcluster backup \
-         create` on that member says where its secret is. If no member has a secret, make one with \
+         secret of another member, and name the copy with --cluster-secret-file. That member has it in \
+         its --cluster-secret-file, or else in cluster.secret in its data directory. If no member has a secret, make one with \
          `openssl rand -hex 32`, and give it to all of them with that flag",
         path.display()
     )]

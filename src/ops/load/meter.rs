@@ -68,7 +68,9 @@ impl RequestCounts {
             return None;
         }
         let embeds = counted(self.no_record, "embed");
-        Some(format!("{embeds} made no record, because the node had no quorum"))
+        Some(format!(
+            "{embeds} made no record, because a node had no quorum, or had reached its limit for visitors"
+        ))
     }
 
     /// Returns the number of all finished requests.

@@ -194,7 +194,7 @@ pub(super) fn clearance(context: &ServerState, credential: &Credential) -> Clear
 /// Checks that the request is allowed, and returns the name of its token, if it has one.
 ///
 /// # Errors
-/// The route needs a token, and `credential` is none with the required role.
+/// The route needs a token, and `credential` is missing, is invalid, or lacks the required role.
 pub(super) fn authorize(
     context: &ServerState,
     head: &Parts,

@@ -56,9 +56,7 @@ pub struct EmbedForm {
     /// the default cover if the secret needs them.
     #[schema(minimum = 1, maximum = 4)]
     bits: Option<u8>,
-    /// Default: `all` if cover and result are JPEGs, so that the file looks untouched;
-    /// `no-location` for a robust secret in a JPEG; otherwise `none`. A retry must send the same
-    /// value.
+    /// Default: `none`. A retry must send the same value.
     #[schema(nullable = false)]
     metadata: Option<Metadata>,
     /// Makes a secret of up to 4,096 bytes survive scaling and recompression, as by a messenger,

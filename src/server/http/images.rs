@@ -381,7 +381,8 @@ pub async fn mark(
 /// scaling, cropping, rotation, recompression and screenshots.
 ///
 /// Add the original to trace a small, photographed or attacked leak:
-/// `curl --noproxy '*' -F file=@leaked.png -F original=@photo.jpg 127.0.0.1:8081/api/v1/trace`.
+/// `curl --noproxy '*' --oauth2-bearer $TOKEN -F file=@leaked.png -F original=@photo.jpg
+/// 127.0.0.1:8081/api/v1/trace`.
 /// The node responds with 422 `unknown_original` if no copy was marked from any of the originals.
 ///
 /// Without originals, the body may also be the image itself instead of a form.

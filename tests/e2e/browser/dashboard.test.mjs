@@ -623,10 +623,10 @@ describe("three nodes", () => {
       await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
       await page.click("#records-back");
       await textIs(page, "#records-page", /^Page 1$/);
-      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=100`)).json();
-      const adaptive = records.filter(({ method }) => method === "adaptive");
+      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1000`)).json();
+      const adaptive = records.filter(({ method }) => method === "adaptive").length;
       await page.fill("#records-search", "adaptive");
-      await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, adaptive.length);
+      await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, adaptive);
       await page.click("#records-table tbody button");
       await textIs(page, "#record-details", /adaptive/);
       await page.click("#record-close");
@@ -1619,9 +1619,8 @@ describe("batches and formats", () => {
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^n1 is healthy/);
-      // These two belong to commands that the page tells its user to run.
-      await page.$$eval("#drill-command, #init-flag", (commands) => commands.map((command) => command.remove()));
-      assert.doesNotMatch(await page.textContent("body"), flag);
+      const withoutCommands = (body) => ["drill-command", "init-command"].reduce((text, id) => text.replace(document.getElementById(id).textContent, ""), body.textContent);
+      assert.doesNotMatch(await page.$eval("body", withoutCommands), flag);
       const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
       for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
     });

@@ -91,7 +91,7 @@ pub enum HttpError {
     )]
     Private,
     #[error(
-        "this cluster is private: without the node's token, this route makes only temporary test \
+        "this cluster is private: for another machine, this route makes only temporary test \
          records; add the header X-Test-Run, or use `stegcluster bench`"
     )]
     OnlyTestRecords,

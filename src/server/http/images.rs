@@ -34,6 +34,7 @@ use super::negotiation::{Representation, negotiate, vary};
 use super::records::ReadQuery;
 use super::reply::Response;
 use super::{HttpResult, reply};
+use crate::scheduler::Requester;
 use crate::service::{
     Clearance, EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service,
     ServiceError, TraceRequest,
@@ -512,8 +513,8 @@ pub async fn compare(service: Service, mut fields: Fields) -> HttpResult {
 
 /// Commits a record without an image.
 ///
-/// Benchmarks and drills use this route with `X-Test-Run`. Without that header, only a client
-/// that may read records can use it. The request's body is ignored.
+/// Benchmarks and drills use this route with `X-Test-Run`. Without that header, a client on
+/// another machine needs a token. The request's body is ignored.
 #[utoipa::path(
     post, path = "/api/commit", tag = "Internal", params(WriteOptions),
     responses(
@@ -523,7 +524,8 @@ pub async fn compare(service: Service, mut fields: Fields) -> HttpResult {
     ),
 )]
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
-    if options.test_run.is_none() && service.clearance() == Clearance::Visitor {
+    let is_remote = matches!(service.requester(), Requester::Visitor { .. });
+    if options.test_run.is_none() && is_remote && service.clearance() == Clearance::Visitor {
         return Err(HttpError::OnlyTestRecords);
     }
     let Receipt { record, replayed } =

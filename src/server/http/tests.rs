@@ -585,8 +585,7 @@ async fn headers_of_a_commit_are_checked() {
         ("x-durability", "none", StatusCode::OK),
         ("x-durability", "all", StatusCode::BAD_REQUEST),
     ] {
-        let response =
-            send_from(&routes, "post", "/api/commit", &[(name, value), as_admin()], client).await;
+        let response = send_from(&routes, "post", "/api/commit", &[(name, value)], client).await;
         assert_eq!(response.status(), expected, "{name}: {value}");
     }
 }

@@ -255,7 +255,7 @@ async function embed(png) {
 
 function showStegoImage({ content, format, warnings }) {
   const url = URL.createObjectURL(new Blob([content], { type: `image/${format}` }));
-  const name = resultName(cover.name, format);
+  const name = resultName(format);
   byId("embedded-details").textContent = `${name}, ${bytes(content.length)}`;
   Object.assign(byId("save-image"), { href: url, download: name });
   byId("preview").src = url;

@@ -227,7 +227,7 @@ describe("three nodes", () => {
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
-      assert.equal(download.suggestedFilename(), "photo.jpg");
+      assert.equal(download.suggestedFilename(), "image.jpg");
       assert.ok(await page.isVisible("#embed-advice"));
       assert.equal((await readFile(await download.path())).readUInt16BE(0), 0xffd8);
 
@@ -236,7 +236,7 @@ describe("three nodes", () => {
       await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome", /The result is a PNG, because /);
-      assert.equal(await page.getAttribute("#embed-download", "download"), "photo.png");
+      assert.equal(await page.getAttribute("#embed-download", "download"), "image.png");
     });
   });
 

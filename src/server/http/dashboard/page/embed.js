@@ -195,7 +195,7 @@ async function embed({ signal, progress, show }) {
   signal.throwIfAborted();
   embedId = newId();
   const stego = fromBase64(response.stego_image_b64, `image/${response.format}`);
-  const name = resultName(cover.file?.name ?? "image", response.format);
+  const name = resultName(response.format);
   const reader = h("a", { href: `${baseUrl(response.node)}/page/stegcluster-reader.html`, download: true }, "download the reader");
   const comparison = h("div", { class: "images" }, figure(showBlob(h("img", { alt: "" }), stego), "With the secret"));
   show(

@@ -17,11 +17,8 @@ export function passphraseProblem(passphrase) {
   return BLANK_END.test(passphrase) ? "The passphrase begins or ends with a space, which the receiver would not see. Remove that space." : null;
 }
 
-/** Returns the cover's name, with another extension if the format has changed. */
-export function resultName(coverName, format) {
-  const [fitting, extension] = format === "jpeg" ? [/\.jpe?g$/i, "jpg"] : [/\.png$/i, "png"];
-  return fitting.test(coverName) ? coverName : `${coverName.replace(/\.[^.]*$/, "")}.${extension}`;
-}
+/** Returns the name of a stego image. That of its cover may have a date, a place or a person. */
+export const resultName = (format) => (format === "jpeg" ? "image.jpg" : "image.png");
 
 /** Returns the least detectable method and bits with which a PNG holds the secret, if there are any. */
 export const pngThatFits = ({ fits }) => fits?.find(({ method }) => method !== "jpeg");

@@ -108,7 +108,7 @@ fn cropped_copy_is_traced_on_every_node_even_without_a_quorum() {
 }
 
 #[test]
-fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
+fn watermarks_are_traced_after_a_restore() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let cropped = {
@@ -116,25 +116,16 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
         let copy = mark(&cluster.nodes[0].client, "press");
         let (code, text) = run(&cluster, &["backup", "create", "--out", &path("ledger.jsonl")]);
         assert_eq!(code, Some(0), "{text}");
-        assert!(text.contains("sealed with the cluster's secret"), "{text}");
-        let secret = cluster.nodes[0].data_dir.join("cluster.secret");
-        std::fs::copy(secret, path("old.secret")).unwrap();
+        assert!(text.contains("the file is enough"), "{text}");
         crop(&copy)
     };
     std::fs::write(path("part.png"), &cropped).unwrap();
 
     let cluster = Cluster::formed(3, &[]);
     let client = &cluster.nodes[0].client;
-    let (code, text) = run(&cluster, &["backup", "restore", &path("ledger.jsonl")]);
-    assert_eq!(code, Some(1), "{text}");
-    assert!(
-        text.contains("no record was restored") && text.contains("--cluster-secret-file"),
-        "{text}"
-    );
     assert_ne!(trace(client, &cropped, "").matched, MatchKind::Mark);
 
-    let secret = format!("--cluster-secret-file={}", path("old.secret"));
-    let (code, text) = run(&cluster, &["backup", "restore", &path("ledger.jsonl"), &secret]);
+    let (code, text) = run(&cluster, &["backup", "restore", &path("ledger.jsonl")]);
     assert_eq!(code, Some(0), "{text}");
     let (code, text) = run(&cluster, &["trace", &path("part.png")]);
     assert_eq!(code, Some(0), "{text}");

@@ -36,8 +36,8 @@ const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time that a node needs to detect an unresponsive peer after a status request.
 pub const STATUS_DELAY: Duration = Duration::from_millis(700);
-/// The timeout for a node that must respond before a fault can be injected. While phones upload
-/// photos over the same hotspot, a request waits for more than a second.
+/// The timeout for a node that must respond before a fault can be injected. While visitors download
+/// or upload over the same hotspot, a request waits for more than a second.
 pub(crate) const CONGESTED_STATUS_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for a node that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -413,7 +413,7 @@ describe("three nodes", () => {
       // The form must warn before anything is sent.
       await textIs(page, "#capacity-text", /too large: this photo holds/);
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*holds \d+ bytes.*(Choose a photo with more pixels|As a PNG)/);
+      await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*holds \d+ bytes.*(Choose a photo with more pixels|a PNG of it)/);
 
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", png);
@@ -443,7 +443,7 @@ describe("three nodes", () => {
 
       // The file needs two bits of each sample.
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-outcome .message.bad", /holds [\d.]+ KiB\. As a PNG it can hold [\d.]+ KiB/);
+      await textIs(page, "#embed-outcome .message.bad", /holds [\d.]+ KiB\. With stronger changes, a PNG of it holds the secret/);
       await page.click("#embed-use-png");
       const image = await download(page, "#embed-download");
       assert.equal(await page.textContent("#embed-passphrase strong"), passphrase);

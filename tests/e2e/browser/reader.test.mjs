@@ -317,7 +317,7 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       // This needs two bits of each sample.
       const secret = write("large.pdf", noise("large", 1_000_000));
       await fillIn(page, { secret, isRobust: false });
-      assert.match((await hide(page)).error, /holds 38\.8 KiB\. As a PNG it can hold 1\.48 MiB/);
+      assert.match((await hide(page)).error, /holds 38\.8 KiB\. With stronger changes, a PNG of it holds the secret/);
       assert.deepEqual(withCommand(await hide(page, "#use-png")), asExtracted(secret));
     });
 

@@ -73,7 +73,7 @@ function showEncryption() {
   classList.toggle("is-private", isConnectionPrivate());
   classList.toggle("is-unencrypted", isKnown && !isConnectionPrivate());
   classList.toggle("has-reader", state.situation?.has_reader === true);
-  for (const warning of document.querySelectorAll(".message.if-unencrypted")) {
+  for (const warning of document.querySelectorAll(".message.unless-private")) {
     setText(warning, `The connection to ${location.hostname} is not encrypted. Others on this network can read what you enter here.`);
   }
 }

@@ -196,7 +196,7 @@ async function embed({ signal, progress, show }) {
   embedId = newId();
   const stego = fromBase64(response.stego_image_b64, `image/${response.format}`);
   const name = resultName(response.format);
-  const reader = h("a", { href: `${baseUrl(response.node)}/page/stegcluster-reader.html`, download: true }, "download the reader");
+  const reader = h("a", { href: `${baseUrl(response.node)}/page/stegcluster-reader.html`, download: true, target: "_blank" }, "download the reader");
   const comparison = h("div", { class: "images" }, figure(showBlob(h("img", { alt: "" }), stego), "With the secret"));
   show(
     resultHead("Embedded", downloadLink("embed-download", "Download the image", stego, name)),

@@ -37,9 +37,8 @@ export function tooSmallAdvice(problem, isForMessenger) {
   const excess = `The secret is ${bytes(needed - available)} too large`;
   if (isForMessenger) return `${excess}: through a messenger, this photo carries only ${bytes(available)}. ${asFile}, or shorten the secret.`;
   const holds = `${excess}: this photo holds ${bytes(available)}.`;
-  const png = pngThatFits(problem);
-  if (!png) return `${holds} Choose a photo with more pixels, or split the file.`;
-  return `${holds} As a PNG it can hold ${bytes(png.capacity_bytes)}, but an analysis would then easily show that it hides something.`;
+  if (!pngThatFits(problem)) return `${holds} Choose a photo with more pixels, or split the file.`;
+  return `${holds} With stronger changes, a PNG of it holds the secret, but an analysis would then easily show that it hides something.`;
 }
 
 /** Says what to do about an image in which nothing was found. */

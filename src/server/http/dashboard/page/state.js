@@ -181,9 +181,12 @@ export const isAtNodePort = () => homeStatus().nodes.some((node) => node.id === 
 /**
  * Returns true if nobody on the network can read what this page sends. A browser counts HTTPS and
  * loopback addresses as secure, but does not know its machine's other addresses. A forwarded port
- * looks local to the node, so the port must be the node's own.
+ * looks local to the node, so the address must be the node's own.
  */
-export const isConnectionPrivate = () => isSecureContext || (state.situation?.is_local === true && homeStatus() !== undefined && isAtNodePort());
+export function isConnectionPrivate() {
+  const isAtNodeAddress = (node) => node.id === state.home && node.ip === location.hostname.replace(/^\[|\]$/g, "");
+  return isSecureContext || (state.situation?.is_local === true && homeStatus()?.nodes.some(isAtNodeAddress) === true && isAtNodePort());
+}
 
 /** Returns true if this page was not loaded from a member's own port, as behind a proxy. */
 export function isProxied() {

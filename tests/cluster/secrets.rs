@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::support::{
     Client, Cluster, Field, Node, Process, Reply, TIMEOUT, command, commit_all, free_port,
-    multipart, poll, serial_lock, write_private,
+    multipart, poll, write_private,
 };
 use crate::watermarks::{expect, run};
 
@@ -97,7 +97,6 @@ fn assert_has_trace_logs(outputs: &[(String, Vec<u8>)]) {
 
 #[test]
 fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
-    let _lock = serial_lock();
     let dir = TempDir::new().unwrap();
     let secret_file = dir.path().join("cluster-secret");
     write_private(&secret_file, CLUSTER_SECRET);

@@ -176,7 +176,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.wait("n1", "stegcluster status", 5, &["waiting for"]);
         assert!(machines.stop_nodes("n1"));
         for command in ["status", "bench --clients 2 --reqs 5", "kill-leader"] {
-            let parts = ["no node runs on this host", "`stegcluster serve --local 3`"];
+            let parts = ["no node runs on this host", "`stegcluster serve --local 3 --data-dir"];
             machines.check("n1", &format!("stegcluster {command}"), 4, &parts);
         }
         machines.check("n1", drill, 0, &["target: 3 temporary nodes", "PASS"]);

@@ -251,7 +251,10 @@ fn every_block_is_run() {
 fn readme_works_on_one_machine() {
     on_machines(1, &[], |machines| {
         link_assets(machines);
-        for title in ["Five commands", "Trace a leak", "Hide a file"] {
+        run_examples(machines, section(README, "Five commands"));
+        assert!(machines.stop_nodes("n1"));
+        machines.start_node("n1", "stegcluster serve --init");
+        for title in ["Trace a leak", "Hide a file"] {
             run_examples(machines, section(README, title));
         }
         assert_no_warning(&machines.logs());

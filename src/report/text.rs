@@ -3,6 +3,7 @@
 
 use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
+pub use stegcluster_api::trace::recipient;
 use stegcluster_api::trace::{
     COPY_SUBTRACTED, CopyScore, DetectionMode, Finding, Lead, LeadKind, TraceGeometry,
     TraceResponse, TracedImage, caveat,
@@ -259,11 +260,6 @@ fn lead_entry(lead: &Lead, is_other_image: bool) -> Entry {
     };
     let headline = format!("{scope}{label}: {}", lead.message);
     Entry { headline, details: subject.into_iter().collect(), is_other_image }
-}
-
-/// Returns the recipient of a copy, or `nobody` for a record without a watermark.
-pub fn recipient(view: &RecordView) -> &str {
-    view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient())
 }
 
 /// Describes a record by its recipient or method, its date and its id.

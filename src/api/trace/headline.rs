@@ -24,7 +24,7 @@ impl TraceResponse {
             (Some(file), [_]) => format!("{}, unchanged{}", copy_for(&[file]), source(&earlier)),
             (Some(file), _) => format!("{}, unchanged", copy_for(&[file])),
             (None, [_]) if is_chain => {
-                let names = copies.iter().map(|view| name(view)).join(", marked again for ");
+                let names = copies.iter().map(|view| recipient(view)).join(", marked again for ");
                 format!("has the watermark of the copy made for {names}")
             }
             (None, [_]) => {
@@ -43,13 +43,14 @@ impl TraceResponse {
     }
 }
 
-fn name(view: &RecordView) -> &str {
+/// Returns the name to show for the recipient of a record.
+pub fn recipient(view: &RecordView) -> &str {
     view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient())
 }
 
 /// Returns a phrase such as `the copies made for Ida, Tom and Eva`.
 fn copy_for(copies: &[&RecordView]) -> String {
-    match &copies.iter().map(|view| name(view)).collect_vec()[..] {
+    match &copies.iter().map(|view| recipient(view)).collect_vec()[..] {
         [first @ .., last] if !first.is_empty() => {
             format!("the copies made for {} and {last}", first.join(", "))
         }

@@ -4,6 +4,7 @@
 mod findings;
 mod headline;
 
+pub use self::headline::recipient;
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, ForgeryCheck, Remedy, Warning};
 use utoipa::ToSchema;

@@ -234,20 +234,16 @@ impl Manifest {
 
     /// Puts the new rows on the disk. Changes of other rows may wait for [`Self::finish`].
     pub fn save(&mut self) -> Result<()> {
-        match self.saved {
-            Saved::Earlier(count) if count < self.rows.len() => self.rewrite(),
-            Saved::Prefix(count) if count < self.rows.len() => {
-                self.append(count)?;
-                self.saved = Saved::Prefix(self.rows.len());
-                Ok(())
-            }
-            Saved::Outdated(count) if count < self.rows.len() => {
-                self.append(count)?;
-                self.saved = Saved::Outdated(self.rows.len());
-                Ok(())
-            }
-            _ => Ok(()),
-        }
+        let total = self.rows.len();
+        let (count, appended) = match self.saved {
+            Saved::Earlier(count) if count < total => return self.rewrite(),
+            Saved::Prefix(count) if count < total => (count, Saved::Prefix(total)),
+            Saved::Outdated(count) if count < total => (count, Saved::Outdated(total)),
+            _ => return Ok(()),
+        };
+        self.append(count)?;
+        self.saved = appended;
+        Ok(())
     }
 
     /// Puts all changes on the disk, at the end of a run.

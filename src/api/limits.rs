@@ -167,7 +167,7 @@ pub const VISITOR_RECORDS_PER_ADDRESS_MAX: u32 = VISITOR_RECORDS_MAX / 2;
 /// A period begins with its first record.
 pub const VISITOR_PERIOD: Duration = Duration::from_hours(24);
 /// While the ledger has this many test records, a client without a token adds none (HTTP 429).
-/// The guide's `bench` writes 4,000, and so does its drill.
+/// The guide's `bench` writes 4,000.
 pub const TEST_RECORDS_MAX: u64 = 500_000;
 /// While the ledger has this many test runs, a client without a token begins none (HTTP 429).
 /// A class needs one for each student who runs `bench`.

@@ -560,8 +560,8 @@ mod tests {
     fn unmarked_image_is_only_a_thumbnail() {
         let sides = |response: &TraceResponse| {
             let page = html("leak.png", PHOTO, response);
-            let pictures = page.split("base64,").skip(1).map(|it| it.split('"').next().unwrap());
-            let files = pictures.map(|it| STANDARD.decode(it).unwrap());
+            let images = page.split("base64,").skip(1).map(|it| it.split('"').next().unwrap());
+            let files = images.map(|it| STANDARD.decode(it).unwrap());
             files.map(|it| Preview::new(&it, u32::MAX).unwrap().source_size[0]).collect_vec()
         };
         let mut named = naming(&[&[&copy("anna", "a")]]);

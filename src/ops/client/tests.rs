@@ -291,7 +291,7 @@ fn request_that_its_node_does_not_have_is_repeated() {
     let server_that = |has_request: bool| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let answer = |stream: &mut TcpStream, body: &str| {
+        let send = |stream: &mut TcpStream, body: &str| {
             let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}");
             let _ = stream.shutdown(std::net::Shutdown::Both);
         };
@@ -308,9 +308,9 @@ fn request_that_its_node_does_not_have_is_repeated() {
                     }
                     _ => record_json(),
                 };
-                answer(&mut stream, &body);
+                send(&mut stream, &body);
                 if has_request && started.elapsed() > LOST_AFTER + SILENCE_BEFORE_RETRY {
-                    return answer(&mut first, &record_json());
+                    return send(&mut first, &record_json());
                 }
             }
         });

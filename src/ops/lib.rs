@@ -1,5 +1,5 @@
 //! Operates a cluster from outside: an HTTP client, discovery, health checks, local clusters, load
-//! tests, fault drills and charts. This crate prints nothing, and parses no flags.
+//! tests and fault drills. This crate prints nothing, and parses no flags.
 
 #![warn(missing_docs)]
 

@@ -1,6 +1,7 @@
 //! Finds the one problem that `status` explains below its table. Begin with [`diagnose`], which is
-//! pure. `observations` has its input, and `text` has the sentences.
+//! pure. `observations` has its input, `gather` collects that input, and `text` has the sentences.
 
+mod gather;
 mod observations;
 #[cfg(test)]
 mod tests;

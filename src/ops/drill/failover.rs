@@ -16,7 +16,7 @@ use super::{DrillError, Result};
 use crate::client::{
     Client, ClientError, RetryPolicy, Server, Servers, StopSignal, shows_new_leader,
 };
-use crate::discovery::CONGESTED_STATUS_TIMEOUT;
+use crate::discovery::fetch::CONGESTED_STATUS_TIMEOUT;
 use crate::fleet::poll_until;
 use crate::measurement::Measurement;
 

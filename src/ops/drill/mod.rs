@@ -14,6 +14,7 @@ mod leaders;
 mod ledgers;
 pub mod linearizability;
 mod plan;
+mod preconditions;
 mod probe;
 pub mod report;
 pub mod timeline;

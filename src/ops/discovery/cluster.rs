@@ -1,0 +1,319 @@
+//! Asks the seeds and then the other members for their status, and notes who has told each address.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_platform::net::dns;
+use stegcluster_platform::rt::sleep_blocking;
+
+use super::error::DiscoveryError;
+use super::fetch::{STATUS_DELAY, fetch_from_seeds, fetch_statuses};
+use crate::client::{ClientError, Provenance, Server, Servers, TransportError};
+use crate::health::{self, StatusResult};
+use crate::own_node::{OwnNode, not_found};
+
+/// A discovered cluster, with the status or error of each server.
+#[derive(Clone)]
+pub struct Cluster {
+    /// The seeds, with the credentials.
+    pub(crate) seeds: Servers,
+    pub(crate) origin: SeedOrigin,
+    /// See [`Cluster::local_nodes`].
+    pub(super) local_nodes: OnceLock<Vec<LocalNode>>,
+    /// One entry for each node that responded. The seeds come first.
+    pub nodes: Vec<(Server, ClusterStatus)>,
+    /// The members and seeds that sent no status.
+    pub failures: Vec<(Server, ClientError)>,
+}
+
+/// Where the seeds of a [`Cluster`] come from.
+#[derive(Clone)]
+pub(crate) enum SeedOrigin {
+    /// The user has named them, by a flag or in a config file.
+    Named,
+    /// A node on this host has told them, or has saved them.
+    LocalNode,
+    /// The only seed is the user's own node. It is down, and its saved peers have no TLS.
+    StoppedNode(Box<LocalNode>),
+    DefaultPorts,
+}
+
+/// Returns true if `status` is of the cluster of `local`, and its member list has the address of
+/// `local`.
+pub(crate) fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
+    let clusters = local.membership.as_ref().map(|it| it.cluster).zip(status.cluster_uuid);
+    clusters.is_none_or(|(ours, theirs)| ours == theirs)
+        && status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
+}
+
+impl Cluster {
+    pub(super) fn new(seeds: Servers, origin: SeedOrigin) -> Self {
+        Self {
+            seeds,
+            origin,
+            local_nodes: OnceLock::new(),
+            nodes: Vec::new(),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Queries the `seeds`, filters their responses with `accept`, then queries the remaining
+    /// members.
+    pub(super) fn query(
+        seeds: Servers,
+        origin: SeedOrigin,
+        timeout: Duration,
+        mut accept: impl FnMut(&ClusterStatus) -> bool,
+    ) -> Self {
+        let (seeds, responses) = fetch_from_seeds(seeds, timeout);
+        let mut cluster = Self::new(seeds, origin);
+        for (server, response) in responses {
+            if response.as_ref().ok().is_none_or(&mut accept) {
+                cluster.add(server, response);
+            }
+        }
+        let others = cluster.unreachable().filter_map(|node| {
+            let server = cluster.address(node)?;
+            // Any device may have the address of a member that has left.
+            let is_useful = server.is_trusted() || (node.responds && !cluster.has_tokens());
+            if is_useful && !cluster.contacted().contains(&server) { Some(server) } else { None }
+        });
+        for (server, mut response) in fetch_statuses(cluster.seeds.with_list(others), timeout) {
+            // Behind a port mapping, a member's address may lead to an unrelated node.
+            if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
+                let cause = "the node at this address does not belong to this cluster".to_owned();
+                response = Err(ClientError::Untrusted { server: server.to_string(), cause });
+            }
+            // A member speaks only for itself.
+            let is_asked = |status: &ClusterStatus| {
+                let member = cluster.unreachable().find(|it| status.node.as_ref() == Some(&it.id));
+                member.and_then(|it| cluster.address(it)).as_ref() == Some(&server)
+            };
+            if server.is_trusted() || response.as_ref().ok().is_none_or(is_asked) {
+                cluster.add(server, response);
+            }
+        }
+        cluster
+    }
+
+    fn add(&mut self, server: Server, response: StatusResult) {
+        match response {
+            Ok(status) if self.statuses().any(|known| is_same_node(known, &status)) => {}
+            Ok(status) => self.nodes.push((server, status)),
+            Err(error) => self.failures.push((server, error)),
+        }
+    }
+
+    /// Repeats discovery, with the sources that responded as seeds.
+    pub fn refresh(&self, timeout: Duration) -> Self {
+        self.query_again(self.responders(), timeout)
+    }
+
+    /// Repeats discovery with the sources among `servers` and the members.
+    fn query_again<'a>(
+        &self,
+        servers: impl Iterator<Item = &'a Server>,
+        timeout: Duration,
+    ) -> Self {
+        // A named member stays trusted, even if it has just been down.
+        let members = self.unreachable().filter_map(|node| self.address(node));
+        let sources = servers.cloned().chain(members).filter(|it| self.is_source(it));
+        let seeds = self.seeds.with_list(sources).unwrap_or(self.seeds.clone());
+        Self::query(seeds, self.origin.clone(), timeout, |status| {
+            self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
+        })
+    }
+
+    /// Returns true if `server` may say who the members are, who leads, and whether there is a
+    /// quorum.
+    pub fn is_source(&self, server: &Server) -> bool {
+        server.is_trusted() || self.seeds.iter().contains(server)
+    }
+
+    pub(super) fn has_tokens(&self) -> bool {
+        self.best().is_some_and(|best| best.access == AuthMode::Tokens)
+    }
+
+    /// Returns true if `member` was not asked, because it needs the token, and must not get it.
+    pub fn lacks_token_for(&self, member: &NodeStatus) -> bool {
+        self.has_tokens()
+            && member.responds
+            && self.unreachable().any(|it| it.id == member.id)
+            && self.address(member).is_some_and(|it| !it.is_trusted())
+    }
+
+    /// Waits and refreshes if this host and the cluster disagree on which members are reachable.
+    /// That happens just after a member fails or restarts, and during a partial partition.
+    pub fn settled(self, timeout: Duration) -> Self {
+        let members = self.best().into_iter().flat_map(|best| &best.nodes);
+        let mut asked = members.filter(|node| !self.lacks_token_for(node));
+        if asked.all(|node| node.responds != self.unreachable().any(|it| it.id == node.id)) {
+            return self;
+        }
+        sleep_blocking(STATUS_DELAY);
+        self.query_again(self.contacted(), timeout)
+    }
+
+    /// Returns the status of each node that responded.
+    pub fn statuses(&self) -> impl Iterator<Item = &ClusterStatus> {
+        self.nodes.iter().map(|(_, status)| status)
+    }
+
+    /// Returns the most authoritative status of a source.
+    pub fn best(&self) -> Option<&ClusterStatus> {
+        let sources = self.nodes.iter().filter(|(server, _)| self.is_source(server));
+        health::most_current(sources.map(|(_, status)| status))
+    }
+
+    /// Returns the cluster's id, unless it has not formed or no node has sent a status.
+    pub fn uuid(&self) -> Option<ClusterUuid> {
+        self.best()?.cluster_uuid
+    }
+
+    /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
+    pub(crate) fn includes(&self, status: &ClusterStatus) -> bool {
+        let endpoint = |node: &NodeStatus| (node.id.clone(), node.ip.clone(), node.http_port);
+        let knows = |a: &ClusterStatus, b: &ClusterStatus| {
+            a.nodes.iter().any(|node| Some(endpoint(node)) == b.own().map(endpoint))
+        };
+        let names = |it: &ClusterStatus| it.nodes.iter().map(|node| node.id.clone()).sorted();
+        self.best().is_some_and(|best| match (best.cluster_uuid, status.cluster_uuid) {
+            (Some(ours), Some(theirs)) => ours == theirs,
+            // A mistyped address in one list may be the reason why no cluster has formed.
+            (None, None) if names(best).eq(names(status)) => {
+                knows(best, status) || knows(status, best)
+            }
+            _ => knows(best, status) && knows(status, best),
+        })
+    }
+
+    /// Returns the members that did not respond.
+    pub fn unreachable(&self) -> impl Iterator<Item = &NodeStatus> {
+        let members = self.best().into_iter().flat_map(|best| &best.nodes);
+        members.filter(|node| self.statuses().all(|status| status.node.as_ref() != Some(&node.id)))
+    }
+
+    /// Returns a member's advertised client address.
+    pub(crate) fn address(&self, node: &NodeStatus) -> Option<Server> {
+        self.server_at(&health::address(node, node.http_port))
+    }
+
+    /// Returns the server at `address`, with the scheme of the first node that responded.
+    pub(super) fn server_at(&self, address: &str) -> Option<Server> {
+        let first = self.responders().next()?;
+        let (scheme, _) = first.url().split_once("://")?;
+        let server: Server = format!("{scheme}://{address}").parse().ok()?;
+        let is_own = |node: &LocalNode| {
+            node.is_trusted && (node.address == address || node.advertise == address)
+        };
+        let provenance = match self.contacted().find(|known| **known == server) {
+            Some(known) => known.provenance(),
+            None if first.provenance() == Provenance::Stranger => Provenance::Stranger,
+            None if server.is_on_this_machine() && self.local_nodes().iter().any(is_own) => {
+                Provenance::OwnNode
+            }
+            None => Provenance::Hearsay,
+        };
+        Some(server.told_by(provenance))
+    }
+
+    /// Returns the node of this user that `server` stands for. The result has the address at which
+    /// that node listens, because a name such as `localhost` may also lead to the socket of another
+    /// user.
+    pub fn own_node_at(&self, server: &Server) -> Option<Server> {
+        let resolved = dns::cached(server.address()).iter().map(ToString::to_string).collect_vec();
+        let is_server =
+            |address: &String| address == server.address() || resolved.contains(address);
+        let mut own_nodes = self.local_nodes().iter().filter(|node| node.is_trusted);
+        let node = own_nodes.find(|node| is_server(&node.address) || is_server(&node.advertise))?;
+        self.server_at(&node.address).filter(Server::is_on_this_machine)
+    }
+
+    pub(crate) fn responders(&self) -> impl Iterator<Item = &Server> {
+        self.nodes.iter().map(|(server, _)| server)
+    }
+
+    pub(crate) fn contacted(&self) -> impl Iterator<Item = &Server> {
+        self.responders().chain(self.failures.iter().map(|(server, _)| server))
+    }
+
+    /// Returns true if a server sent a status or an HTTP error.
+    pub fn is_reachable(&self) -> bool {
+        !self.nodes.is_empty() || self.failures.iter().any(|(_, error)| !error.is_unreachable())
+    }
+
+    /// Returns true if no cluster is configured or running.
+    pub fn is_absent(&self) -> bool {
+        matches!(self.origin, SeedOrigin::DefaultPorts) && self.contacted().next().is_none()
+    }
+
+    /// Returns the usable nodes that sent a status, for test data only. If none did, returns the
+    /// seeds, because a proxy may block the status route but forward other requests.
+    pub fn members(&self) -> Servers {
+        let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
+        // A peer without a cluster has no ledger.
+        let is_formed = self.best().is_some_and(|best| best.cluster_uuid.is_some());
+        let is_usable = |(server, status): &&(Server, ClusterStatus)| {
+            is_seed(server) || (is_formed && status.cluster_uuid.is_some())
+        };
+        let nodes = self.nodes.iter().filter(is_usable).map(|(server, _)| server.clone());
+        self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
+    }
+
+    /// Returns the status that `server` has sent.
+    pub(super) fn status_from(&self, server: &Server) -> Option<&ClusterStatus> {
+        self.nodes.iter().find(|(it, _)| it == server).map(|(_, status)| status)
+    }
+
+    /// Returns the members and seeds, including those that did not respond.
+    pub fn all_servers(&self) -> Servers {
+        self.seeds.with_list(self.contacted().cloned()).unwrap_or_else(|| self.seeds.clone())
+    }
+
+    /// Returns the most authoritative status, after checking that all nodes are in one cluster.
+    pub fn status(&self) -> Result<&ClusterStatus, DiscoveryError> {
+        let mut formed = self.nodes.iter().filter(|(_, status)| status.cluster_uuid.is_some());
+        if let Some((first, ours)) = formed.next()
+            && let Some((second, _)) = formed.find(|(_, it)| it.cluster_uuid != ours.cluster_uuid)
+        {
+            return Err(DiscoveryError::DifferentClusters {
+                first: first.to_string(),
+                second: second.to_string(),
+            });
+        }
+        self.best().ok_or_else(|| {
+            let is_lost = |it: &Server| it.provenance() == Provenance::OwnNode && !it.is_trusted();
+            if matches!(self.origin, SeedOrigin::StoppedNode(_)) || self.seeds.iter().all(is_lost) {
+                return DiscoveryError::OwnNodeDown { advice: OwnNode::examine() };
+            }
+            if self.failures.iter().any(|(_, error)| error.is_access_denied())
+                && let Err(not_own) = self.trusted()
+            {
+                return not_own;
+            }
+            let errors = self.failures.iter().map(|(_, error)| error);
+            match errors.min_by_key(|error| error.is_unreachable()).cloned() {
+                Some(error) if error.is_unreachable() => DiscoveryError::Unreachable(error),
+                Some(error) => error.into(),
+                None => {
+                    let server = "no cluster found".to_owned();
+                    let cause = TransportError::Other(not_found(&OwnNode::examine()).join(". "));
+                    ClientError::NotSent { server, cause }.into()
+                }
+            }
+        })
+    }
+
+    /// Returns the nodes that run on this host, of any cluster.
+    pub(crate) fn local_nodes(&self) -> &[LocalNode] {
+        self.local_nodes.get_or_init(local_node::running)
+    }
+}
+
+fn is_same_node(a: &ClusterStatus, b: &ClusterStatus) -> bool {
+    (&a.node, a.cluster_uuid) == (&b.node, b.cluster_uuid)
+}

@@ -4,8 +4,8 @@
 //! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them.
 //! `layer` and `file` read the sources. [`stored::inspect`] reads a data directory, `start` decides
 //! what a start does, and [`join`] chooses the addresses. [`saved`] is what a node keeps for its next
-//! start, and [`datadir`] has its other files. Through [`local_node`], commands find the nodes of
-//! this machine.
+//! start, and [`datadir`] has its other files. [`remembered`] lists the nodes that have run for
+//! this user.
 
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
@@ -17,11 +17,11 @@ mod file;
 mod heading;
 pub mod join;
 mod layer;
-pub mod local_node;
 pub mod nodes;
 mod package;
 mod phase1;
 mod refusal;
+pub mod remembered;
 pub mod resolve;
 pub mod saved;
 mod serve_config;

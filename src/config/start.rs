@@ -9,14 +9,15 @@ use std::path::Path;
 use itertools::Itertools as _;
 use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::local_node::LocalNode;
 
 use crate::error::Mismatch;
 use crate::refusal::{Refusal, WayBack};
+use crate::remembered::is_discarded;
 use crate::serve_config::Start;
 use crate::settings::NodeSettings;
 use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings, with_id};
 use crate::survey::Survey;
-use crate::user_dirs::LocalNode;
 
 type Result<T> = std::result::Result<T, Refusal>;
 
@@ -74,7 +75,7 @@ fn refuse_after_loss(flags: &StartFlags<'_>, stored: &Stored, survey: &Survey) -
     let is_replaced = |node: &LocalNode| {
         let is_own_ledger = node.has_network_peers() || node.peers.is_empty();
         node.is_in(&stored.dir)
-            || (flags.node.data_dir.is_none() && is_own_ledger && !node.is_discarded())
+            || (flags.node.data_dir.is_none() && is_own_ledger && !is_discarded(node))
     };
     let mut remembered = survey.user.remembered.iter();
     let (lost, _) = remembered.find(|(node, data)| !data.has_member() && is_replaced(node))?;
@@ -275,6 +276,7 @@ fn check_start_without_addresses(id: &NodeName, stored: &Stored) -> Result<()> {
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use std::fs;
+    use stegcluster_platform::local_node::{LocalNode, RememberedMembership};
 
     use serde_json::json;
     use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
@@ -291,7 +293,7 @@ mod tests {
     use crate::resolve::{Layers, resolve};
     use crate::saved::{SavedMember, SavedSettings};
     use crate::stored::inspect;
-    use crate::user_dirs::{LocalNode, RememberedMembership, UserDirs};
+    use crate::user_dirs::UserDirs;
     use crate::{ServeConfig, Start};
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));

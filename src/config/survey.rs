@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use itertools::Itertools as _;
 use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::local_node::LocalNode;
 
 use crate::nodes::{Machine, PeerConfig};
 use crate::package::{Package, is_in_our_container};
 use crate::settings::NodeSettings;
 use crate::stored::{NodeData, Stored, inspect, members_at, nodes_in, with_id};
-use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, LocalNode, UserDirs};
+use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs};
 
 /// The nodes of the current user.
 pub struct UserNodes {

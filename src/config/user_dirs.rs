@@ -11,10 +11,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use itertools::Itertools as _;
-use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::split_addr;
-use stegcluster_api::ident::{ClusterUuid, NodeName};
-use stegcluster_api::machine::is_loopback_host;
+use stegcluster_api::ident::NodeName;
+use stegcluster_platform::local_node::LocalNode;
 
 use crate::datadir::{START_OVER_INFIX, USER_NODES_PARENT};
 
@@ -135,67 +133,6 @@ pub fn expand_tilde(path: &Path, base: &Path) -> PathBuf {
 /// Returns the paths in `dir`, sorted. An unreadable directory has none.
 pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).sorted()
-}
-
-/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
-/// leak the token.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct LocalNode {
-    /// `HOST:PORT` at which this host reaches the node's client port.
-    pub address: String,
-    /// `HOST:PORT` of the client port in the member list.
-    pub advertise: String,
-    /// The client addresses of the other nodes.
-    pub peers: Vec<String>,
-    /// Only in the state directory.
-    pub membership: Option<RememberedMembership>,
-    /// The absolute path of the data directory.
-    pub data_dir: PathBuf,
-    /// The certificate of the client port in DER form, if it serves HTTPS.
-    pub certificate: Option<Vec<u8>>,
-    /// The file that may have the CA of the members.
-    pub ca: Option<PathBuf>,
-    /// The node's token, if it runs without `--tokens`. Only root and the node's user get it, and
-    /// whoever can read `token_file`.
-    pub admin_token: Option<String>,
-    /// Where the package's node writes its token for its group.
-    pub token_file: Option<PathBuf>,
-    /// True if the node's ledger is deleted when it stops.
-    #[serde(default)]
-    pub is_temporary: bool,
-    /// True if the node runs as the user of this command, as root or as the package's service user.
-    #[serde(skip)]
-    pub is_trusted: bool,
-}
-
-impl LocalNode {
-    /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
-    pub fn is_in(&self, dir: &Path) -> bool {
-        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
-        resolved(&self.data_dir) == resolved(dir)
-    }
-
-    /// Returns true if the node has a peer that is not on loopback.
-    pub fn has_network_peers(&self) -> bool {
-        !self.peers.iter().all(|peer| is_loopback_host(&split_addr(peer).0))
-    }
-
-    /// Returns true for a trial on this machine whose temporary `--data-dir` is gone. Blocks on the
-    /// disk.
-    pub fn is_discarded(&self) -> bool {
-        let is_default = self.data_dir.parent().is_some_and(|it| it.ends_with(USER_NODES_PARENT));
-        let is_temporary = !is_default && self.data_dir.starts_with(std::env::temp_dir());
-        is_temporary && !self.has_network_peers() && matches!(self.data_dir.try_exists(), Ok(false))
-    }
-}
-
-/// What a machine remembers of its node's cluster, apart from the data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RememberedMembership {
-    /// The name of this machine's node.
-    pub id: NodeName,
-    /// The cluster that the node belonged to.
-    pub cluster: ClusterUuid,
 }
 
 #[cfg(test)]

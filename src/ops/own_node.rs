@@ -4,9 +4,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use stegcluster_api::advice::{Runner, Step};
-use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Package, UserNodes, WayBack};
+use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::net::own_address;
 
 /// The state of a user's node that does not respond. It displays as advice, without the last full

@@ -10,6 +10,7 @@ pub mod auth;
 pub mod clock;
 pub mod draft;
 pub mod executable;
+pub mod local_node;
 pub mod net;
 pub mod observe;
 pub mod rt;

@@ -16,9 +16,10 @@ use stegcluster_config::datadir::{
 use stegcluster_config::resolve::{Layers, resolve};
 use stegcluster_config::saved::{SavedMember, SavedSettings};
 use stegcluster_config::stored::inspect;
-use stegcluster_config::user_dirs::{LocalNode, RememberedMembership, UserDirs};
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Layer, ServeConfig, Start};
 use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
+use stegcluster_platform::local_node::{LocalNode, RememberedMembership};
 use tempfile::TempDir;
 use uuid::Uuid;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
-use stegcluster_config::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
+use stegcluster_platform::local_node;
 
 use crate::exit;
 use crate::flags::servers::AuthArgs;

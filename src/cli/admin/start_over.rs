@@ -9,10 +9,10 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_config::datadir::{self, DataDir};
-use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::stored::inspect;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Package, UserNodes, WayBack, resolve};
+use stegcluster_platform::local_node::LocalNode;
 
 use crate::files::EscapedPath as _;
 use crate::{exit, serve};
@@ -117,7 +117,7 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
             old_data_dirs.push(old.to_string_lossy().into_owned());
         }
     }
-    local_node::forget(|node| remembered.contains(&node.data_dir))
+    stegcluster_config::remembered::forget(|node| remembered.contains(&node.data_dir))
         .context("cannot forget the old cluster")?;
     for dir in remembered.iter().filter(|dir| inspect(dir).has_member()) {
         output::print(&format!(

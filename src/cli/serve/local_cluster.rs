@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
-use stegcluster_config::local_node;
 use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
+use stegcluster_platform::local_node;
 
 use crate::exit;
 use crate::files::EscapedPath as _;

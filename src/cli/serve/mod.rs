@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::resolve::{self, Layers};
-use stegcluster_config::{Layer, Settings, Source, datadir, local_node, settings};
+use stegcluster_config::{Layer, Settings, Source, datadir, settings};
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::observe::log::{self, LogFilter};
 use stegcluster_server::node::{self, ExitReason, ServeError};
@@ -164,7 +164,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     }
     resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
-        local_node::announce(&resolved.config);
+        node::announce(&resolved.config);
     }
     match node::serve(resolved.config).map_err(anyhow::Error::from) {
         Ok(ExitReason::Stopped) => Ok(exit::OK),

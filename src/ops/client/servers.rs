@@ -8,9 +8,9 @@ use derive_more::Display;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
-use stegcluster_config::local_node;
 use stegcluster_config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::local_node;
 use stegcluster_platform::net::{dns, own_address};
 use ureq::http::Uri;
 

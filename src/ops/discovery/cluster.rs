@@ -6,7 +6,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::ClusterUuid;
-use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::net::dns;
 use stegcluster_platform::rt::sleep_blocking;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_config::WayBack;
-use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_config::{WayBack, remembered};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
+use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
 
 use super::cluster::{Cluster, SeedOrigin, has_member};
@@ -177,7 +177,7 @@ impl SeedServers {
     /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is
     /// still a member.
     fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
-        let node = local_node::last_saved()?;
+        let node = remembered::last_saved()?;
         let peers = self.seeds_at(&node.peers, roots_of(&[&node]), Provenance::Hearsay)?;
         let cluster = if peers.iter().all(Server::is_trusted) {
             let accept = |status: &ClusterStatus| has_member(status, &node);

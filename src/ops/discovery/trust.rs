@@ -1,8 +1,8 @@
 //! Chooses the servers that may get files, names and tokens.
 
 use itertools::Itertools as _;
-use stegcluster_config::local_node::LocalNode;
 use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::local_node::LocalNode;
 
 use super::cluster::{Cluster, SeedOrigin, has_member};
 use super::error::DiscoveryError;

@@ -2,6 +2,7 @@
 //! Begin with [`serve`].
 
 mod admin;
+mod announce;
 mod histories;
 mod indexing;
 mod links;
@@ -29,6 +30,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use announce::announce;
 use bytes::Bytes;
 use recovery::{missing_files, rejoin};
 use restart::{RestartMethod, RestartRequest};
@@ -42,10 +44,10 @@ use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
+use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
 use stegcluster_config::stored::{NodeData, Stored, inspect};
-use stegcluster_config::{ServeConfig, local_node};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
@@ -492,7 +494,7 @@ impl Node {
         if access.requires_tokens() {
             client_rt.spawn_until_stop("tokens", reload_tokens(access.clone(), client_rt.clone()));
         }
-        local_node::share_token_with_group(config);
+        announce::share_token_with_group(config);
         // The client port is bound already. It begins to accept connections a moment later.
         log_start(config, service.scheme(), &access);
         let (failed, listen_error) = oneshot::channel();

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::LeaderView;
+use stegcluster_config::Contact;
 use stegcluster_config::saved::{SavedMember, SavedSettings};
-use stegcluster_config::{Contact, local_node};
 
 const WARNING: &str = "settings";
 
@@ -75,6 +75,6 @@ fn save(replica: &Replica, MemberAddresses { own, peers }: MemberAddresses) {
         replica.warnings.update(WARNING, warning);
     }
     if let Some(cluster) = replica.datadir().identity().cluster_uuid {
-        local_node::remember(config, cluster, &own, &peers);
+        super::announce::remember(config, cluster, &own, &peers);
     }
 }

@@ -9,7 +9,7 @@ use stegcluster_cluster::bootstrap::{has_used_stored_secret, stored_secret};
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_config::datadir::{DataDirError, SECRET_FILE};
 use stegcluster_config::stored::{Damage, NodeData, Stored};
-use stegcluster_config::{ServeConfig, Start, local_node};
+use stegcluster_config::{ServeConfig, Start};
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretFile, SecretText, Tls,
@@ -155,7 +155,7 @@ impl NodeCredentials {
 /// Reloads the certificate, and returns a warning about its files. Blocks on the disk.
 fn reload_certificate(tls: &Tls) -> Option<String> {
     let reloaded = tls.reload();
-    local_node::announce_certificate(tls.certificate());
+    super::announce::announce_certificate(tls.certificate());
     match reloaded {
         Ok(true) => tracing::info!("reloaded the certificate; new connections use it"),
         Ok(false) => {}

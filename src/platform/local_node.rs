@@ -1,15 +1,12 @@
-//! Discovery of the nodes on this host. `serve` calls [`announce`], and client commands call
-//! [`running`] and [`last_saved`].
+//! The socket through which commands find the nodes on this host. A node calls [`announce`], and a
+//! command calls [`running`].
 //!
 //! Each node listens on a Unix socket; `SocketNamespace` says where. It sends its admin token only
-//! to root and to its own user. The package's node also writes the token to a file for its group.
-//!
-//! A node also writes its peers' addresses to the user's state directory. Commands use them while
-//! the node is down.
+//! to root and to its own user.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -17,28 +14,23 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use std::{fs, io};
 
-use parking_lot::Mutex;
-use rustix::process::{Pid, getegid, geteuid, getpid, test_kill_process};
+use parking_lot::{Mutex, MutexGuard};
+use rustix::process::{Pid, geteuid, getpid, test_kill_process};
+use serde::{Deserialize, Serialize};
 use stegcluster_api::advice::PACKAGE_HOME;
-use stegcluster_api::ident::ClusterUuid;
-use stegcluster_platform::auth::access::{local_token, store_local_token};
-use stegcluster_platform::auth::tls::read_certificate;
-use stegcluster_platform::clock;
-use stegcluster_platform::draft::{self, Existing, SHARED_MODE};
+use stegcluster_api::cluster::split_addr;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_api::machine::is_loopback_host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use crate::nodes::Contact;
-use crate::serve_config::{ServeConfig, Start};
-pub use crate::user_dirs::LocalNode;
-use crate::user_dirs::{RememberedMembership, UserDirs};
+use crate::clock;
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
 const PRIVATE_DIR_MODE: u32 = 0o700;
-const GROUP_READABLE_MODE: u32 = 0o640;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,6 +44,59 @@ const CONNECT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// What the node in this process tells the commands, apart from its admin token.
 static ANNOUNCED: LazyLock<Mutex<LocalNode>> = LazyLock::new(Mutex::default);
+
+/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
+/// leak the token.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct LocalNode {
+    /// `HOST:PORT` at which this host reaches the node's client port.
+    pub address: String,
+    /// `HOST:PORT` of the client port in the member list.
+    pub advertise: String,
+    /// The client addresses of the other nodes.
+    pub peers: Vec<String>,
+    /// Only in the state directory.
+    pub membership: Option<RememberedMembership>,
+    /// The absolute path of the data directory.
+    pub data_dir: PathBuf,
+    /// The certificate of the client port in DER form, if it serves HTTPS.
+    pub certificate: Option<Vec<u8>>,
+    /// The file that may have the CA of the members.
+    pub ca: Option<PathBuf>,
+    /// The node's token, if it runs without `--tokens`. Only root and the node's user get it, and
+    /// whoever can read `token_file`.
+    pub admin_token: Option<String>,
+    /// Where the package's node writes its token for its group.
+    pub token_file: Option<PathBuf>,
+    /// True if the node's ledger is deleted when it stops.
+    #[serde(default)]
+    pub is_temporary: bool,
+    /// True if the node runs as the user of this command, as root or as the package's service user.
+    #[serde(skip)]
+    pub is_trusted: bool,
+}
+
+impl LocalNode {
+    /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
+    pub fn is_in(&self, dir: &Path) -> bool {
+        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
+        resolved(&self.data_dir) == resolved(dir)
+    }
+
+    /// Returns true if the node has a peer that is not on loopback.
+    pub fn has_network_peers(&self) -> bool {
+        !self.peers.iter().all(|peer| is_loopback_host(&split_addr(peer).0))
+    }
+}
+
+/// What a machine remembers of its node's cluster, apart from the data directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RememberedMembership {
+    /// The name of this machine's node.
+    pub id: NodeName,
+    /// The cluster that the node belonged to.
+    pub cluster: ClusterUuid,
+}
 
 /// Where the sockets of the nodes are.
 enum SocketNamespace {
@@ -157,102 +202,16 @@ fn is_stale_file(name: &str) -> bool {
     pid == getpid() || test_kill_process(pid).is_err()
 }
 
-/// Returns the address at which this host reaches the client port.
-fn local_address(config: &ServeConfig) -> SocketAddr {
-    let mut local = config.listen;
-    if local.ip().is_unspecified() {
-        // Use 127.0.0.1 even for a `[::]` listener, which accepts IPv4 too. `::1` may not exist.
-        local.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
-    local
+/// Tells local commands about `node` until the process exits. `local` is its client address. Only
+/// root and the node's user get the `token`.
+pub fn announce(node: LocalNode, local: SocketAddr, token: Option<&'static str>) -> io::Result<()> {
+    *announced() = node;
+    listen(SocketNamespace::of_this_system()?, local, token)
 }
 
-fn describe(config: &ServeConfig) -> LocalNode {
-    let tls = config.tls.as_ref();
-    LocalNode {
-        address: local_address(config).to_string(),
-        advertise: config.advertise.clone(),
-        peers: config.contacts().map(|contact| contact.http_addr).collect(),
-        certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
-        ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
-        data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
-        is_temporary: config.is_temporary,
-        ..LocalNode::default()
-    }
-}
-
-/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
-/// because commands can still use `--servers`.
-pub fn announce(config: &ServeConfig) {
-    *ANNOUNCED.lock() = LocalNode { token_file: group_token_file(config), ..describe(config) };
-    let token = config.settings.tokens.is_none().then(local_token);
-    let listening = SocketNamespace::of_this_system()
-        .and_then(|namespace| listen(namespace, local_address(config), token));
-    if let Err(cause) = listening {
-        tracing::warn!(
-            machine_lacks = "Unix sockets", %cause,
-            "commands cannot discover this node; use --servers"
-        );
-    }
-}
-
-/// Returns the file from which the package's group reads the token, if this is the package's node.
-/// Only the node's user can enter the data directory.
-fn group_token_file(config: &ServeConfig) -> Option<PathBuf> {
-    let home = fs::metadata(PACKAGE_HOME).ok()?;
-    let is_service = home.uid() == geteuid().as_raw() && home.gid() == getegid().as_raw();
-    if !is_service || geteuid().is_root() || config.settings.tokens.is_some() {
-        return None;
-    }
-    Some(Path::new(PACKAGE_HOME).join(format!("{}.token", config.id)))
-}
-
-/// Writes the token of the package's node to the file that its group can read. Call this with the
-/// data directory locked, so that a node that fails to start replaces no token. Blocks on the disk.
-pub fn share_token_with_group(config: &ServeConfig) {
-    let Some(file) = group_token_file(config) else { return };
-    if let Err(cause) = store_local_token(&file, GROUP_READABLE_MODE) {
-        tracing::warn!(%cause, "cannot write {}, so commands need sudo", file.display());
-    }
-}
-
-/// Tells the commands that the client port now has this DER `certificate`. They then no longer
-/// trust the earlier one, also while this node is down. Blocks on the disk.
-pub fn announce_certificate(certificate: Vec<u8>) {
-    let certificate = Some(certificate);
-    if std::mem::replace(&mut ANNOUNCED.lock().certificate, certificate.clone()) == certificate {
-        return;
-    }
-    let data_dir = ANNOUNCED.lock().data_dir.clone();
-    for (file, node) in UserDirs::of_this_process().remembered() {
-        if node.is_in(&data_dir) {
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            save(&name, &LocalNode { certificate: certificate.clone(), ..node });
-        }
-    }
-}
-
-/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks
-/// on the disk.
-pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
-    if config.start == Start::Isolated {
-        return;
-    }
-    ANNOUNCED.lock().advertise.clone_from(&own.http_addr);
-    if config.is_temporary {
-        return;
-    }
-    let node = LocalNode {
-        advertise: own.http_addr.clone(),
-        peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
-        membership: Some(RememberedMembership { id: config.id.clone(), cluster }),
-        ..describe(config)
-    };
-    save(&format!("{cluster}-{}.json", config.id), &node);
-    let is_superseded =
-        |it: &LocalNode| it.is_in(&node.data_dir) && it.membership != node.membership;
-    // Ignore the error: another node that starts now may have been faster.
-    let _ = forget(|it| is_superseded(it) || it.is_discarded());
+/// Returns what [`announce`] tells the commands, so that the node can keep it current.
+pub fn announced() -> MutexGuard<'static, LocalNode> {
+    ANNOUNCED.lock()
 }
 
 fn runtime() -> io::Result<Runtime> {
@@ -386,36 +345,6 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
         node.admin_token = in_home.and_then(|file| fs::read_to_string(file).ok());
     }
     Some(LocalNode { is_trusted, ..node })
-}
-
-/// Saves `node` as `file` in the state directory.
-fn save(file: &str, node: &LocalNode) {
-    let write = || {
-        let dir = UserDirs::of_this_process().state.ok_or(io::ErrorKind::NotFound)?;
-        draft::create_dir(&dir)?;
-        draft::write(&dir.join(file), SHARED_MODE, &serde_json::to_vec(node)?, Existing::Replace)
-    };
-    if let Err(cause) = write() {
-        // Saving normally fails for a system service, which has no home directory. Commands then
-        // read the addresses from the system config file.
-        tracing::debug!(%cause, "cannot save the peers' addresses for commands");
-    }
-}
-
-/// Returns the node with peers in a network that this user last started. The entry may be stale.
-pub fn last_saved() -> Option<LocalNode> {
-    let remembered = UserDirs::of_this_process().remembered();
-    remembered.into_iter().map(|(_, node)| node).find(LocalNode::has_network_peers)
-}
-
-/// Forgets the saved members that `is_gone` selects. Blocks on the disk.
-pub fn forget(is_gone: impl Fn(&LocalNode) -> bool) -> io::Result<()> {
-    let remembered = UserDirs::of_this_process().remembered();
-    let mut gone = remembered.into_iter().filter(|(_, node)| is_gone(node));
-    gone.try_for_each(|(file, _)| {
-        fs::remove_file(&file)?;
-        draft::sync_dir(draft::parent_dir(&file))
-    })
 }
 
 #[cfg(test)]

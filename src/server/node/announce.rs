@@ -1,0 +1,113 @@
+//! Tells the commands on this host where this node and its peers are, and gives them its token.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{getegid, geteuid};
+use stegcluster_api::advice::PACKAGE_HOME;
+use stegcluster_api::ident::ClusterUuid;
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{Contact, ServeConfig, Start, remembered};
+use stegcluster_platform::auth::access::{local_token, store_local_token};
+use stegcluster_platform::auth::tls::read_certificate;
+use stegcluster_platform::local_node::{self, LocalNode, RememberedMembership, announced};
+
+const GROUP_READABLE_MODE: u32 = 0o640;
+
+/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
+/// because commands can still use `--servers`.
+pub fn announce(config: &ServeConfig) {
+    let node = LocalNode { token_file: group_token_file(config), ..describe(config) };
+    let token = config.settings.tokens.is_none().then(local_token);
+    if let Err(cause) = local_node::announce(node, local_address(config), token) {
+        tracing::warn!(
+            machine_lacks = "Unix sockets", %cause,
+            "commands cannot discover this node; use --servers"
+        );
+    }
+}
+
+/// Writes the token of the package's node to the file that its group can read. Call this with the
+/// data directory locked, so that a node that fails to start replaces no token. Blocks on the disk.
+pub fn share_token_with_group(config: &ServeConfig) {
+    let Some(file) = group_token_file(config) else { return };
+    if let Err(cause) = store_local_token(&file, GROUP_READABLE_MODE) {
+        tracing::warn!(%cause, "cannot write {}, so commands need sudo", file.display());
+    }
+}
+
+/// Tells the commands that the client port now has this DER `certificate`. They then no longer
+/// trust the earlier one, also while this node is down. Blocks on the disk.
+pub fn announce_certificate(certificate: Vec<u8>) {
+    let certificate = Some(certificate);
+    if std::mem::replace(&mut announced().certificate, certificate.clone()) == certificate {
+        return;
+    }
+    let data_dir = announced().data_dir.clone();
+    for (file, node) in UserDirs::of_this_process().remembered() {
+        if node.is_in(&data_dir) {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            remembered::save(&name, &LocalNode { certificate: certificate.clone(), ..node });
+        }
+    }
+}
+
+/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks
+/// on the disk.
+pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
+    if config.start == Start::Isolated {
+        return;
+    }
+    announced().advertise.clone_from(&own.http_addr);
+    if config.is_temporary {
+        return;
+    }
+    let node = LocalNode {
+        advertise: own.http_addr.clone(),
+        peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
+        membership: Some(RememberedMembership { id: config.id.clone(), cluster }),
+        ..describe(config)
+    };
+    remembered::save(&format!("{cluster}-{}.json", config.id), &node);
+    let is_superseded =
+        |it: &LocalNode| it.is_in(&node.data_dir) && it.membership != node.membership;
+    // Ignore the error: another node that starts now may have been faster.
+    let _ = remembered::forget(|it| is_superseded(it) || remembered::is_discarded(it));
+}
+
+fn describe(config: &ServeConfig) -> LocalNode {
+    let tls = config.tls.as_ref();
+    LocalNode {
+        address: local_address(config).to_string(),
+        advertise: config.advertise.clone(),
+        peers: config.contacts().map(|contact| contact.http_addr).collect(),
+        certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
+        ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
+        data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
+        is_temporary: config.is_temporary,
+        ..LocalNode::default()
+    }
+}
+
+/// Returns the address at which this host reaches the client port.
+fn local_address(config: &ServeConfig) -> SocketAddr {
+    let mut local = config.listen;
+    if local.ip().is_unspecified() {
+        // Use 127.0.0.1 even for a `[::]` listener, which accepts IPv4 too. `::1` may not exist.
+        local.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    local
+}
+
+/// Returns the file from which the package's group reads the token, if this is the package's node.
+/// Only the node's user can enter the data directory.
+fn group_token_file(config: &ServeConfig) -> Option<PathBuf> {
+    let home = fs::metadata(PACKAGE_HOME).ok()?;
+    let is_service = home.uid() == geteuid().as_raw() && home.gid() == getegid().as_raw();
+    if !is_service || geteuid().is_root() || config.settings.tokens.is_some() {
+        return None;
+    }
+    Some(Path::new(PACKAGE_HOME).join(format!("{}.token", config.id)))
+}

@@ -203,3 +203,8 @@ pub struct TransferReport {
     /// Milliseconds from the start of the transfer until the old leader learned of the new one.
     pub elapsed_ms: f64,
 }
+
+/// Returns the reason why a new node cannot get the name of the running member `name`.
+pub fn member_runs(name: &NodeName) -> String {
+    format!("{name} is a member, and runs; invite another name, or stop {name} first")
+}

@@ -6,6 +6,10 @@
 
 use std::time::Duration;
 
+/// The most voters that a cluster has. More would slow down every commit, and would let the failure
+/// of nodes that were only added for their CPUs stop all writes.
+pub const VOTERS_MAX: usize = 5;
+
 /// Maximum size of a request head on either port. Larger heads get 431 and close the connection.
 /// Also limits the trailer of a chunked body.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;

@@ -6,11 +6,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 pub use stegcluster_api::cluster::majority;
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
+pub use stegcluster_api::limits::VOTERS_MAX;
 use tokio::sync::watch;
-
-/// The most voters that a cluster has. More would slow down every commit, and would let the failure
-/// of nodes that were only added for their CPUs stop all writes.
-pub const VOTERS_MAX: usize = 5;
 
 /// A member of the cluster, with the addresses for clients and for peers.
 #[derive(Debug, Clone, PartialEq, Eq)]

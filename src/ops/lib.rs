@@ -1,5 +1,6 @@
-//! Operates a cluster from outside: an HTTP client, discovery, health checks, local clusters, load
-//! tests and fault drills. This crate prints nothing, and parses no flags.
+//! Operates a cluster from outside: an HTTP client, discovery, health checks, membership
+//! changes, local clusters, load tests and fault drills. This crate prints nothing, and parses
+//! no flags.
 
 #![warn(missing_docs)]
 
@@ -12,6 +13,7 @@ pub mod fleet;
 pub mod health;
 pub mod load;
 pub mod measurement;
+pub mod members;
 pub mod own_node;
 pub mod quorum;
 mod stranger;

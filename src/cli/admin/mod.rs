@@ -4,5 +4,6 @@ pub mod healthcheck;
 mod install_line;
 pub mod members;
 pub mod recover;
+mod serve_line;
 pub mod start_over;
 pub mod transfer_leader;

@@ -39,7 +39,7 @@ pub enum MembersError {
          list, and then invite {name}"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
-    #[error("{name} is a member, and runs; invite another name, or stop {name} first")]
+    #[error("{}", stegcluster_api::admin::member_runs(name))]
     IsRunning { name: NodeName },
     #[error("{name} is the leader; transfer leadership first")]
     IsLeader { name: NodeName },

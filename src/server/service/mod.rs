@@ -30,6 +30,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod trace_response;
 mod upload;
 mod visitor_quota;
 

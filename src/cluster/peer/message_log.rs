@@ -17,7 +17,6 @@ use stegcluster_platform::clock::{self, Instant};
 use tracing::Level;
 
 use super::frames::json_of_frame;
-use super::link::Link;
 use super::{CHECK, PROBE, PeerError};
 
 /// The name of this log in a log filter. `debug` leaves out the periodic messages and the repeated
@@ -93,34 +92,42 @@ impl Unanswered {
     }
 }
 
+/// The log of the messages to one peer.
+#[derive(Clone, Copy)]
+pub(super) struct PeerLog<'a> {
+    /// The peer's name, or its address if the name is not known.
+    pub peer: &'a str,
+    pub unanswered: &'a Unanswered,
+}
+
 fn is_on() -> bool {
     tracing::enabled!(target: TARGET, Level::DEBUG)
 }
 
 impl MessageLine {
     /// Begins the line of a request whose body is `json`.
-    pub fn begin(link: &Link, route: &str, json: &[u8]) -> Self {
+    pub fn begin(log: PeerLog, route: &str, json: &[u8]) -> Self {
         if !is_on() {
             return Self(None);
         }
         let is_periodic = PERIODIC_ROUTES.contains(&route) || is_heartbeat(route, json);
-        Self::new(link, route, is_periodic, Request::Shown(shown(route, json)))
+        Self::new(log, route, is_periodic, Request::Shown(shown(route, json)))
     }
 
     /// Begins the line of a request whose sender counts the size of the body in `sent_bytes`.
-    pub fn begin_streamed(link: &Link, route: &str, sent_bytes: &Arc<AtomicUsize>) -> Self {
+    pub fn begin_streamed(log: PeerLog, route: &str, sent_bytes: &Arc<AtomicUsize>) -> Self {
         if !is_on() {
             return Self(None);
         }
-        Self::new(link, route, false, Request::Streamed(Arc::clone(sent_bytes)))
+        Self::new(log, route, false, Request::Streamed(Arc::clone(sent_bytes)))
     }
 
-    fn new(link: &Link, route: &str, is_periodic: bool, request: Request) -> Self {
+    fn new(log: PeerLog, route: &str, is_periodic: bool, request: Request) -> Self {
         Self(Some(Box::new(Message {
-            peer: link.peer_name().to_owned(),
+            peer: log.peer.to_owned(),
             route: route.to_owned(),
             is_periodic,
-            unanswered: link.links.unanswered.clone(),
+            unanswered: log.unanswered.clone(),
             started: clock::now(),
             request,
             outcome: Outcome::Abandoned,
@@ -190,10 +197,10 @@ pub(super) struct StreamLines(Arc<Mutex<VecDeque<MessageLine>>>);
 
 impl StreamLines {
     /// Begins the line of the request in `frame`.
-    pub fn begin(&self, link: &Link, route: &str, frame: &Bytes) {
+    pub fn begin(&self, log: PeerLog, route: &str, frame: &Bytes) {
         if is_on() {
             let json = json_of_frame(frame).unwrap_or_default();
-            self.0.lock().push_back(MessageLine::begin(link, route, &json));
+            self.0.lock().push_back(MessageLine::begin(log, route, &json));
         }
     }
 

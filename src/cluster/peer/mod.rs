@@ -7,10 +7,12 @@
 
 pub mod addresses;
 pub mod body;
+mod call;
 pub mod envelope;
 pub mod frames;
 pub mod link;
 mod message_log;
+mod pool;
 pub mod round_trip;
 pub mod routes;
 pub mod stream;

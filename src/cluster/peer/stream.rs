@@ -53,7 +53,7 @@ impl Link {
         timeout: Duration,
     ) -> (StreamSender, impl Future<Output = Result<StreamReceiver, PeerError>>) {
         let lines = StreamLines::default();
-        lines.begin(self, path, &first);
+        lines.begin(self.log(), path, &first);
         let (frames, mut queue) = mpsc::channel(QUEUED_FRAMES_MAX);
         let rest = stream::poll_fn(move |context| queue.poll_recv(context));
         let body = dial::streamed(stream::iter([Ok(first)]).chain(rest));
@@ -87,7 +87,7 @@ impl StreamSender {
     /// If cancelled, the frame may or may not be sent.
     pub async fn send(&self, frame: Bytes) -> Result<(), PeerError> {
         self.link.counts.count(self.kind, RpcEvent::Sent);
-        self.lines.begin(&self.link, self.path, &frame);
+        self.lines.begin(self.link.log(), self.path, &frame);
         self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
         sent.map_err(|_| self.link.unreachable("the connection is closed"))

@@ -158,7 +158,7 @@ impl Link {
         let link = self.on_lane(Lane::Measurement);
         self.rt().spawn_until_stop("measurement", async move {
             let json = Bytes::from_static(b"null");
-            let mut line = MessageLine::begin(&link, PROBE, &json);
+            let mut line = MessageLine::begin(link.log(), PROBE, &json);
             let probe = link.send_bytes(Method::POST, PROBE, json);
             // Any response is a sample, even a rejection.
             let result = tokio::time::timeout(RTO_MAX, probe).await;

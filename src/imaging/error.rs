@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::format::FileFormat;
+use super::file_format::FileFormat;
 use super::jpeg::JpegError;
 
 /// An error from decoding an image. Each message suggests a fix.

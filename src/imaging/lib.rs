@@ -22,6 +22,7 @@ mod colour;
 pub mod dct;
 pub mod decode;
 mod error;
+mod file_format;
 pub mod format;
 pub mod jpeg;
 pub mod jpeg_artifacts;

@@ -20,10 +20,10 @@ use stegcluster_types::Digest;
 use stegcluster_watermark::{CoarseFeatures, Original};
 use tempfile::NamedTempFile;
 
-use super::original_list::PRIVATE_DIR_MODE;
 use crate::files::{self, EscapedPath as _};
 use crate::output;
 
+pub(super) const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The cache's path in the user's cache directory.
 const CACHE_DIR: &str = "originals";
 

@@ -20,13 +20,12 @@ use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_types::Digest;
 
-use super::feature_cache::FeatureCache;
+use super::feature_cache::{FeatureCache, PRIVATE_DIR_MODE};
 use crate::files::{EscapedPath as _, ReadError, parent_dir};
 use crate::output::destination::Destination;
 
 /// The list's path in the state directory.
 const LIST_FILE: &str = "originals/list";
-pub(super) const PRIVATE_DIR_MODE: u32 = 0o700;
 
 /// Where a file was when copies were marked from it.
 #[derive(Debug, Clone, PartialEq, Eq)]

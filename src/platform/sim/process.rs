@@ -10,9 +10,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use tokio::task::{AbortHandle, JoinHandle};
+use tokio::time::Instant;
 
 use super::random;
-use crate::clock::{self, Instant};
 
 #[derive(Default)]
 struct Process {
@@ -51,7 +51,7 @@ pub fn set_yield_rate(per_thousand: u64) {
 }
 
 fn count_poll() {
-    let now = Some(clock::now());
+    let now = Some(Instant::now());
     let (at, polls) = POLLS.get();
     POLLS.set((now, if at == now { polls + 1 } else { 0 }));
     assert!(polls < POLLS_MAX, "a task is in an endless loop: {polls} polls while no time passed");

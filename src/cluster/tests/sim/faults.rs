@@ -385,7 +385,7 @@ async fn replace(cluster: &Cluster, return_after: Duration) {
     host.move_disk_to(twin);
     host.start();
     let twin = Arc::clone(twin);
-    crate::run::spawn(async move {
+    crate::tasks::spawn(async move {
         sim::advance(return_after).await;
         twin.power_on();
         twin.start();
@@ -402,7 +402,7 @@ async fn clone(cluster: &Cluster) {
         let twin = Arc::clone(twin);
         // Let the other faults of the episode begin first.
         let delay = Duration::from_millis(random::draw(|rng| rng.range(0..=2000)));
-        crate::run::spawn(async move {
+        crate::tasks::spawn(async move {
             sim::advance(delay).await;
             twin.power_on();
             twin.start();

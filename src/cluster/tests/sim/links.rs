@@ -15,8 +15,9 @@ use crate::cluster::Cluster;
 use crate::faults::{Fault, quality};
 use crate::joining::wait_until;
 use crate::properties::liveness;
-use crate::run::{scenario, spawn};
+use crate::run::scenario;
 use crate::scenarios::{ensure, failover_ms, put_ms, with_seeds};
+use crate::tasks::spawn;
 
 const SEEDS: u64 = 3;
 const HOTSPOT: LinkQuality = link(16, 40, 1);

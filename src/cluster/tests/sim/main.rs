@@ -29,5 +29,6 @@ mod schedule;
 mod seeds;
 mod snapshots;
 mod stable_storage;
+mod tasks;
 mod timeline;
 mod trace;

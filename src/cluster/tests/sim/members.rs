@@ -18,8 +18,9 @@ use crate::faults::{self, Fault};
 use crate::host::Host;
 use crate::joining::{view, wait_until};
 use crate::properties::liveness;
-use crate::run::{check_final_state, scenario, spawn};
+use crate::run::{check_final_state, scenario};
 use crate::schedule::SPARES;
+use crate::tasks::spawn;
 
 const SOLO_AFTER: Duration = Duration::from_secs(5);
 /// The host that has a twin. It does not lead a new cluster.

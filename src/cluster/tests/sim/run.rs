@@ -19,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::properties::{liveness, tolerance};
 use crate::schedule::{ClusterState, Episode, FaultMix, SPARES, Schedule};
+use crate::tasks::spawn;
 use crate::trace;
 
 #[derive(Debug, Clone, Copy)]
@@ -222,15 +223,6 @@ async fn random_run(seed: u64, mix: FaultMix) -> (Arc<Cluster>, Duration) {
         check_final_state(&cluster).await;
     }
     (cluster, recovery_max)
-}
-
-/// Spawns a task of the harness. Faults do not affect it.
-pub fn spawn<F>(future: F) -> tokio::task::JoinHandle<F::Output>
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    #[allow(clippy::disallowed_methods, reason = "a harness task")]
-    tokio::spawn(future)
 }
 
 /// Starts the hosts and runs all episodes. Returns the longest recovery time.

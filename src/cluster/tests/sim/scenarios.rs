@@ -110,7 +110,7 @@ fn each_loss_or_transfer_of_leadership_takes_one_term() {
             let host = &cluster.hosts[leader];
             let writes = clock::now() + Duration::from_secs(1);
             let follower = Arc::clone(&cluster.hosts[(leader + 1) % 3]);
-            crate::run::spawn(embed_until(Arc::clone(&cluster), follower, writes));
+            crate::tasks::spawn(embed_until(Arc::clone(&cluster), follower, writes));
             match change {
                 Change::Transfer => {
                     let replica = host.running().unwrap().replica.clone();
@@ -183,7 +183,7 @@ fn leader_with_a_stuck_disk_is_replaced_within_two_seconds_and_rejects_reads_at_
     with_cluster(3, |cluster, leader| async move {
         Fault::StuckDisk(leader).begin(&cluster).await;
         // This write meets the stuck disk.
-        crate::run::spawn(put_ms(Arc::clone(&cluster), cluster.hosts[leader].clone()));
+        crate::tasks::spawn(put_ms(Arc::clone(&cluster), cluster.hosts[leader].clone()));
         sim::advance(Duration::from_secs(2)).await;
         let is_replaced = cluster.leader().is_some_and(|new| new != leader);
         ensure(&cluster, is_replaced, || "no other node leads".into());
@@ -362,7 +362,7 @@ fn stopping_node_serves_no_stale_reads() {
         let reading = {
             let cluster = Arc::clone(&cluster);
             let follower = follower.clone();
-            crate::run::spawn(async move {
+            crate::tasks::spawn(async move {
                 clients::read_once(&cluster, &follower).await;
             })
         };
@@ -389,7 +389,7 @@ fn only_the_majority_side_of_a_partition_acknowledges_and_nothing_is_lost_or_dup
         Fault::Isolate(isolated).begin(&cluster).await;
         let until = clock::now() + Duration::from_secs(60);
         let embed = |host: &Arc<Host>| {
-            crate::run::spawn(embed_until(Arc::clone(&cluster), Arc::clone(host), until))
+            crate::tasks::spawn(embed_until(Arc::clone(&cluster), Arc::clone(host), until))
         };
         let clients: Vec<_> = cluster.hosts.iter().map(embed).collect();
         for client in clients {
@@ -438,7 +438,7 @@ fn writes_are_pipelined_on_slow_networks() {
         let mut puts = Vec::new();
         for _ in 0..40 {
             sim::advance(Duration::from_millis(7)).await;
-            puts.push(crate::run::spawn(put_ms(Arc::clone(&cluster), host.clone())));
+            puts.push(crate::tasks::spawn(put_ms(Arc::clone(&cluster), host.clone())));
         }
         for put in puts {
             // A put takes one round trip and two fsyncs of up to 2 ms. Without pipelining, it would

@@ -8,8 +8,8 @@ use stegcluster_platform::sim::{self, disk, process};
 
 use crate::clients;
 use crate::faults::Fault;
-use crate::run::spawn;
 use crate::scenarios::{ensure, with_cluster};
+use crate::tasks::spawn;
 
 const FSYNC_MS: u64 = 400;
 

@@ -46,23 +46,24 @@ fn admin_requests_are_accepted_only_from_member_origins() {
         (&[page, ("authorization", "Bearer wrong")], 401),
         (&[page, ("authorization", &bearer(third))], 401),
     ] {
-        let (status, text) = post_json(&node.client, "/admin/fail", headers, &isolate);
+        let (status, text) = post_json(&node.client, "/admin/faults", headers, &isolate);
         assert_eq!(status, expected, "{headers:?}: {text}");
     }
 
     let preflight = [page, ("access-control-request-method", "POST")];
-    let reply = node.client.without_token().request("OPTIONS", "/admin/fail", &preflight).unwrap();
+    let reply =
+        node.client.without_token().request("OPTIONS", "/admin/faults", &preflight).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (204, page.1));
     assert!(reply.header("access-control-allow-headers").contains("authorization"));
-    let reply = node.client.request("GET", "/cluster/status", &[page]).unwrap();
+    let reply = node.client.request("GET", "/api/v1/status", &[page]).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, page.1));
-    let reply = node.client.request("GET", "/cluster/status", &[evil]).unwrap();
+    let reply = node.client.request("GET", "/api/v1/status", &[evil]).unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, ""));
     let policy = node.client.request("GET", "/", &[]).unwrap();
     let policy = policy.header("content-security-policy").to_owned();
     assert!(policy.contains("connect-src 'self' http:;"), "{policy}");
 
-    let (status, text) = post_json(&node.client, "/admin/fail", &[page, auth], &isolate);
+    let (status, text) = post_json(&node.client, "/admin/faults", &[page, auth], &isolate);
     assert_eq!(status, 200, "{text}");
     let response: AdminResponse = serde_json::from_str(&text).unwrap();
     assert_eq!(response.node.as_str(), name);
@@ -71,11 +72,11 @@ fn admin_requests_are_accepted_only_from_member_origins() {
         find_node(&status, &name).filter(|member| !member.healthy).map(drop)
     });
     let restore = format!(r#"{{"node":"{name}"}}"#);
-    let (status, text) = post_json(&node.client, "/admin/restore", &[page, auth], &restore);
+    let (status, text) = post_json(&node.client, "/admin/faults/end", &[page, auth], &restore);
     assert_eq!(status, 200, "an isolated node must still accept admin requests: {text}");
     cluster.wait_healthy();
 
-    let (status, text) = post_json(&node.client, "/admin/restore", &[auth], r#"{"node":"n9"}"#);
+    let (status, text) = post_json(&node.client, "/admin/faults/end", &[auth], r#"{"node":"n9"}"#);
     assert_eq!(status, 400, "{text}");
     assert!(text.contains("n9 is not a peer of this node"), "{text}");
     for member in &cluster.nodes {

@@ -20,13 +20,13 @@ const SECRET: &str = "a-secret-that-the-user-keeps-elsewhere";
 fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
     let fields = [("file", stegcluster_stego::default_cover()), ("for", recipient.as_bytes())];
     let headers = [("accept", "image/*"), ("idempotency-key", id)];
-    let reply = client.with_timeout(TIMEOUT * 4).form("/api/mark", &headers, &fields).unwrap();
+    let reply = client.with_timeout(TIMEOUT * 4).form("/api/v1/mark", &headers, &fields).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     [reply.body, b"changed".to_vec()].concat()
 }
 
 fn recipient(client: &Client, copy: &[u8]) -> Option<String> {
-    let reply = client.with_timeout(TIMEOUT * 4).post("/api/trace", &[], copy);
+    let reply = client.with_timeout(TIMEOUT * 4).post("/api/v1/trace", &[], copy);
     let mut response: TraceResponse = reply.unwrap().ok();
     assert_eq!(response.matched, MatchKind::Mark, "{response:?}");
     response.records.remove(0).record.mark.unwrap().recipient.map(String::from)
@@ -41,7 +41,7 @@ fn lines(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
 }
 
 fn import(client: &Client, records: impl IntoIterator<Item = Record>) -> RestoreResponse {
-    client.post("/admin/records", &[], &lines(records)).unwrap().ok()
+    client.post("/admin/backup/restore", &[], &lines(records)).unwrap().ok()
 }
 
 /// Returns a temporary directory, and paths in it for a backup and a secret.
@@ -60,7 +60,7 @@ fn rotation_reaches_every_node_and_old_copies_keep_their_recipient() {
         let (_, text) = run(&cluster, &["keys", "rotate", "--json"]);
         let keys = serde_json::from_str::<KeysResponse>(&text).expect(&text).keys;
         mark(&node.client, &node.name, "bob");
-        let record: Value = client.get(&format!("/api/records/{}", node.name)).unwrap().ok();
+        let record: Value = client.get(&format!("/api/v1/records/{}", node.name)).unwrap().ok();
         assert_eq!(record["mark"]["key"], json!(keys[0].id));
     }
     expect_output(&cluster, &["keys", "list"], 0, "retired");
@@ -183,13 +183,13 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     let leader = cluster.wait_healthy();
     let follower = &cluster.nodes[(leader + 1) % 3].client;
     let invalid = lines([blank("valid"), Record { time_ms: u64::MAX, ..blank("invalid") }]);
-    assert_eq!(follower.post("/admin/records", &[], &invalid).unwrap().status, 400);
+    assert_eq!(follower.post("/admin/backup/restore", &[], &invalid).unwrap().status, 400);
     import(follower, records[..700].to_vec());
     std::thread::scope(|scope| {
         scope.spawn(|| {
             expect_output(&cluster, &["backup", "restore", &file], 0, "as in the backup")
         });
-        let path = format!("/api/records/{}", records[700].id);
+        let path = format!("/api/v1/records/{}", records[700].id);
         cluster
             .wait("the restore runs", |_| follower.get(&path).ok().filter(|it| it.status == 200));
         cluster.nodes[leader].crash();
@@ -240,7 +240,7 @@ fn forged_record_does_not_turn_the_original_into_a_copy() {
     let cluster = Cluster::formed(1, &[]);
     let client = &cluster.nodes[0].client;
     crate::watermarks::mark(client, "anna");
-    let backup = String::from_utf8(client.get("/api/ledger").unwrap().body).unwrap();
+    let backup = String::from_utf8(client.get("/admin/backup").unwrap().body).unwrap();
     let mut forged: Record = serde_json::from_str(backup.lines().nth(1).unwrap()).unwrap();
     (forged.id, forged.stego_sha256) = (blank("forged").id, forged.cover_sha256);
     forged.mark.as_mut().unwrap().id.0 ^= 1;

@@ -177,7 +177,8 @@ fn cluster_loses_no_records_after_bit_flips_on_one_node() {
             cluster.start(node);
         }
         // Some corruption is only detected on read. The node must recover from that, too.
-        let read = || cluster.nodes[node].client.get("/api/records?consistency=stale&limit=1000");
+        let read =
+            || cluster.nodes[node].client.get("/api/v1/records?consistency=stale&limit=1000");
         let served = poll(TIMEOUT, || read().ok().filter(|reply| reply.status == 200));
         assert!(served.is_some(), "{location}: {:?}", read());
         cluster.wait_healthy();

@@ -39,7 +39,7 @@ fn three_nodes_form_one_healthy_cluster_with_one_leader() {
 #[test]
 fn the_status_lists_each_node_with_id_health_and_role() {
     let cluster = Cluster::formed(3, &[]);
-    let status: Value = cluster.nodes[1].client.get("/cluster/status").unwrap().ok();
+    let status: Value = cluster.nodes[1].client.get("/api/v1/status").unwrap().ok();
     let nodes = status["nodes"].as_array().unwrap();
     let mut roles: Vec<&str> = nodes.iter().filter_map(|node| node["role"].as_str()).collect();
     roles.sort_unstable();

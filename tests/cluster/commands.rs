@@ -76,7 +76,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             &["--allow-outage"],
         );
         // Even root needs the token.
-        machines.check("n3", "curl -s -d {} localhost:8081/admin/restore", 0, &["forbidden"]);
+        machines.check("n3", "curl -s -d {} localhost:8081/admin/faults/end", 0, &["forbidden"]);
 
         let seeds = format!("--servers {}:1,{}:9100", address(0), address(1));
         machines.wait("n1", &format!("stegcluster status {seeds}"), 0, &["can lose 1"]);
@@ -101,7 +101,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         let install = "mount -t tmpfs none /var/lib && install -d -o 65534 /var/lib/stegcluster";
         machines.check("n1", &format!("unshare --mount sh -c '{install} && {list}'"), 1, &["401"]);
         for machine in ["n1", "n2"] {
-            let curl = format!("curl -s -d {{}} {}:9100/admin/restore", address(0));
+            let curl = format!("curl -s -d {{}} {}:9100/admin/faults/end", address(0));
             machines.check(machine, &curl, 0, &["forbidden"]);
         }
         machines.check("n1", &format!("{AS_NOBODY} {transfer}"), 0, &["stepped down"]);

@@ -165,7 +165,7 @@ fn failed_recovery_does_not_hide_lost_writes() {
 
 /// Returns the ids of the first node's records, if it serves a complete backup.
 fn exported_ids(cluster: &Cluster) -> Option<BTreeSet<String>> {
-    let reply = cluster.nodes[0].client.get("/api/ledger").ok()?;
+    let reply = cluster.nodes[0].client.get("/admin/backup").ok()?;
     let mut lines = std::str::from_utf8(&reply.body).unwrap().lines();
     lines.next_back().filter(|trailer| reply.status == 200 && trailer.contains("crc32"))?;
     let id = |line| serde_json::from_str::<Record>(line).unwrap().id.to_string();

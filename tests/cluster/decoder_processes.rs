@@ -29,17 +29,17 @@ fn each_upload_is_probed_once_and_decoded_once() {
         assert_eq!(spawns.lines().count(), processes, "{path}:\n{spawns}");
     };
     // Once the ledger has a copy, the first mark of each file searches it for a watermark.
-    expect("/api/mark", &[("file", default_cover()), ("for", b"anna")], 200, 0);
+    expect("/api/v1/mark", &[("file", default_cover()), ("for", b"anna")], 200, 0);
     // The node checks its own WebP copies without a child.
-    expect("/api/mark", &[("file", HEIC), ("for", b"anna"), ("format", b"webp")], 200, 2);
+    expect("/api/v1/mark", &[("file", HEIC), ("for", b"anna"), ("format", b"webp")], 200, 2);
     // The pixels are cached now.
-    expect("/api/mark", &[("file", HEIC), ("for", b"bob"), ("format", b"webp")], 200, 1);
-    expect("/api/trace", &[("file", AVIF), ("original", HEIC)], 200, 4);
-    expect("/api/embed", &[("file", b"noon"), ("cover", HEIC)], 200, 2);
-    expect("/api/embed", &[("file", b"noon"), ("cover", AVIF)], 200, 2);
-    expect("/api/embed", &[("file", b"noon"), ("cover", HEIC), ("format", b"png")], 200, 2);
-    expect("/api/extract", &[("file", HEIC)], 422, 2);
-    expect("/api/capacity", &[("cover", HEIC)], 200, 2);
+    expect("/api/v1/mark", &[("file", HEIC), ("for", b"bob"), ("format", b"webp")], 200, 1);
+    expect("/api/v1/trace", &[("file", AVIF), ("original", HEIC)], 200, 4);
+    expect("/api/v1/embed", &[("file", b"noon"), ("cover", HEIC)], 200, 2);
+    expect("/api/v1/embed", &[("file", b"noon"), ("cover", AVIF)], 200, 2);
+    expect("/api/v1/embed", &[("file", b"noon"), ("cover", HEIC), ("format", b"png")], 200, 2);
+    expect("/api/v1/extract", &[("file", HEIC)], 422, 2);
+    expect("/api/v1/capacity", &[("cover", HEIC)], 200, 2);
     expect("/api/compare", &[("file", AVIF), ("cover", HEIC)], 200, 4);
     expect("/api/compare", &[("file", AVIF)], 200, 2);
 }

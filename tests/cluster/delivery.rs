@@ -386,7 +386,8 @@ fn node_reads_lists_and_writes_reports() {
     assert!(rejected.status == 400 && rejected.text().contains("line 2"), "{}", rejected.text());
 
     let copy = crate::watermarks::crop(&crate::watermarks::mark(client, "anna"));
-    let page = client.form("/api/report", &[], &[("file", &copy), ("original", default_cover())]);
+    let page =
+        client.form("/api/v1/report", &[], &[("file", &copy), ("original", default_cover())]);
     let page = String::from_utf8(page.unwrap().body).unwrap();
     assert!(
         page.contains("<h1>Has the watermark of the copy made for anna")

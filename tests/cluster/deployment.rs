@@ -51,7 +51,7 @@ fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
     assert!((skew_days - 365.0).abs() < 0.01, "{skew_days}");
     let fields = [("file", stegcluster_stego::default_cover()), ("for", b"anna")];
     let headers = [("accept", "image/*")];
-    let reply = cluster.nodes[0].client.form("/api/mark", &headers, &fields).unwrap();
+    let reply = cluster.nodes[0].client.form("/api/v1/mark", &headers, &fields).unwrap();
     assert!(reply.header("x-warning").contains(WARNING), "{:?}", reply.headers);
 
     std::fs::remove_file(&shift).unwrap();

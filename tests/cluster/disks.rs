@@ -182,7 +182,7 @@ fn node_exits_on_a_read_error() {
     cluster.wait_healthy();
     inject(&cluster, node, &format!("read /store/0 0 1000000 {EIO}"));
     let client = cluster.nodes[node].client.clone();
-    let served = client.get("/api/records?consistency=stale&limit=1000");
+    let served = client.get("/api/v1/records?consistency=stale&limit=1000");
     assert!(served.is_err() || served.is_ok_and(|reply| reply.status >= 500));
     assert!(cluster.try_wait_exit(node, TIMEOUT).is_some_and(|code| code > 0));
     let log = cluster.nodes[node].log();

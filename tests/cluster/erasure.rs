@@ -56,7 +56,7 @@ fn retry_does_not_bring_the_name_back() {
     let image = stegcluster_stego::default_cover();
     let fields = [("file", image), ("for", NAME.as_bytes()), ("title", b"ForQuillfeather2.jpg")];
     let client = &cluster.nodes[0].client;
-    let mark = || client.form("/api/mark", &[("idempotency-key", "k")], &fields).unwrap().status;
+    let mark = || client.form("/api/v1/mark", &[("idempotency-key", "k")], &fields).unwrap().status;
     assert_eq!(mark(), 200);
     expect(&cluster, 0, FORGET);
     assert_eq!((mark(), files_with(cluster.dir(), NAME)), (409, Vec::new()));

@@ -30,7 +30,7 @@ fn small_node() -> Cluster {
 fn begin_embed(node: &Node, host: u8, fields: &[Field<'_>]) -> TcpStream {
     let (content_type, body) = multipart(fields);
     let head = format!(
-        "POST /api/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+        "POST /api/v1/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
          content-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );

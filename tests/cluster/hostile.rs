@@ -46,7 +46,7 @@ pub fn get(path: &str, headers: &str) -> String {
 /// Returns the head of a multipart request with the given `Content-Length`.
 pub fn form_head(length: usize) -> String {
     format!(
-        "POST /api/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: \
+        "POST /api/v1/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: \
          multipart/form-data; boundary=B\r\ncontent-length: {length}\r\n\r\n"
     )
 }
@@ -59,7 +59,7 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
     let long = |bytes: usize| "a".repeat(bytes);
     let many = "x-y: z\r\n".repeat(limits::HEADERS_MAX + 1);
     let chunked = format!(
-        "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}connection: close\r\n\
+        "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}connection: close\r\n\
                    transfer-encoding: chunked\r\n"
     );
     let parameters = "a=1&".repeat(limits::QUERY_PARAMETERS_MAX + 1);
@@ -70,23 +70,27 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
         ("a valid request", get("/healthz", ""), 200),
         ("an endless request line", format!("GET /{}", long(1 << 20)), 431),
         ("a long path", get(&format!("/{}", long(5000)), ""), 414),
-        ("a long query", get(&format!("/api/records?after={}", long(5000)), &authorization), 414),
-        ("a query of many parameters", get(&format!("/api/records?{parameters}"), ""), 400),
+        (
+            "a long query",
+            get(&format!("/api/v1/records?after={}", long(5000)), &authorization),
+            414,
+        ),
+        ("a query of many parameters", get(&format!("/api/v1/records?{parameters}"), ""), 400),
         ("a header of 64 KiB", get("/healthz", &format!("x: {}\r\n", long(65536))), 431),
         ("an endless header", format!("GET / HTTP/1.1\r\nx: {}", long(1 << 20)), 431),
         ("many headers", get("/healthz", &many), 431),
         ("a NUL in a header", get("/healthz", "x: a\0b\r\n"), 400),
         ("no HTTP", "\0\x01\x02 hello\r\n\r\n".into(), 400),
         ("TLS", "\x16\x03\x01\x02\0\x01\0\x01\u{fc}\x03\x03".into(), 400),
-        ("a newline in an id", get("/api/records/a%0Ab", &authorization), 400),
-        ("a NUL in an id", get("/api/records/a%00b", &authorization), 400),
-        ("a long id", get(&format!("/api/records/{}", long(129)), &authorization), 400),
+        ("a newline in an id", get("/api/v1/records/a%0Ab", &authorization), 400),
+        ("a NUL in an id", get("/api/v1/records/a%00b", &authorization), 400),
+        ("a long id", get(&format!("/api/v1/records/{}", long(129)), &authorization), 400),
         (
             "an overflowing limit",
-            get("/api/records?limit=99999999999999999999", &authorization),
+            get("/api/v1/records?limit=99999999999999999999", &authorization),
             400,
         ),
-        ("a zero limit", get("/api/records?limit=0", &authorization), 400),
+        ("a zero limit", get("/api/v1/records?limit=0", &authorization), 400),
         ("an index out of range", get("/api/dataset/50", ""), 404),
         ("an overflowing index", get("/api/dataset/99999999999999999999", ""), 404),
         ("a negative index", get("/api/dataset/-1", ""), 404),
@@ -94,27 +98,27 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
         (
             "an overflowing length",
             format!(
-                "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}content-length: \
+                "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}content-length: \
             99999999999999999999\r\n\r\n"
             ),
             400,
         ),
         (
             "two lengths",
-            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\
+            "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\
             content-length: 2\r\n\r\nab"
                 .into(),
             400,
         ),
         (
             "a negative length",
-            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: -1\r\n\r\n".into(),
+            "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: -1\r\n\r\n".into(),
             400,
         ),
         (
             "an encoding that is not chunked",
             format!(
-                "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}\
+                "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\n{authorization}\
             transfer-encoding: chunked, gzip\r\n\r\n"
             ),
             400,
@@ -133,12 +137,12 @@ fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
     ];
     let mut deep = "[".repeat(100_000);
     deep.insert_str(0, &format!(
-        "POST /admin/fail HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
+        "POST /admin/faults HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
     ));
     cases.push(("JSON of 100 kB on an admin route", deep, 413));
     let nested = "[".repeat(10_000);
     cases.push(("JSON nested 10,000 deep", format!(
-        "POST /admin/fail HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
+        "POST /admin/faults HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
     ), 400));
     cases.into_iter().map(|(name, request, status)| (name, request.into_bytes(), status)).collect()
 }
@@ -176,7 +180,7 @@ fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
         "transfer-encoding: chunked\r\ncontent-length: 4\r\n",
     ] {
         let request = format!(
-            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{both}\r\n0\r\n\r\nGET /healthz HTTP/1.1\r\n\
+            "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\n{both}\r\n0\r\n\r\nGET /healthz HTTP/1.1\r\n\
              host: localhost\r\n\r\n"
         );
         let (_, response) = send(port, request.as_bytes());
@@ -234,7 +238,7 @@ fn stalled_upload_of_a_visitor_gives_way_to_the_own_user() {
         String::from_utf8_lossy(&metrics).contains(&held).then_some(())
     });
     // This needs more than the other half, and is no image.
-    let reply = node.client.post("/api/trace", &[], &vec![0; VISITOR_BYTES_MAX + 1]).unwrap();
+    let reply = node.client.post("/api/v1/trace", &[], &vec![0; VISITOR_BYTES_MAX + 1]).unwrap();
     assert_eq!(reply.status, 415, "{}", reply.text());
     assert_eq!(read_to_end(&mut upload), "");
 }
@@ -244,7 +248,9 @@ fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let cluster = Cluster::formed(3, &[]);
     let port = cluster.nodes[0].raft_port;
     let from = &format!("x-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n");
-    for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"] {
+    for path in
+        ["/api/v1/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"]
+    {
         let head = format!(
             "POST {path} HTTP/1.1\r\nhost: localhost\r\n{from}content-length: {}\r\n\r\n",
             1 << 30
@@ -277,7 +283,7 @@ fn large_images_stay_within_memory_and_small_requests_get_their_turn() {
     let cluster = Cluster::formed(1, &[&memory, "cover_cache_mib=0", "codec_threads=2"]);
     let node = &cluster.nodes[0];
     let too_large = blank_png(8000, 8000);
-    let rejected = node.client.form("/api/embed", &[], &[("file", b"x"), ("cover", &too_large)]);
+    let rejected = node.client.form("/api/v1/embed", &[], &[("file", b"x"), ("cover", &too_large)]);
     let rejected = rejected.unwrap();
     assert_eq!(rejected.status, 413, "{}", rejected.text());
     assert!(rejected.text().contains("memory_mib"), "{}", rejected.text());
@@ -290,10 +296,10 @@ fn large_images_stay_within_memory_and_small_requests_get_their_turn() {
     std::thread::scope(|scope| {
         for cover in &covers {
             scope.spawn(|| {
-                for path in ["/api/embed", "/api/extract", "/api/embed"] {
+                for path in ["/api/v1/embed", "/api/v1/extract", "/api/v1/embed"] {
                     let fields: [(&str, &[u8]); 2] = [("file", b"x"), ("cover", cover)];
                     let fields =
-                        if path == "/api/embed" { &fields[..] } else { &[("file", &cover[..])] };
+                        if path == "/api/v1/embed" { &fields[..] } else { &[("file", &cover[..])] };
                     let reply = node.client.form(path, &[], fields).unwrap();
                     count("large", reply.status);
                 }
@@ -303,7 +309,7 @@ fn large_images_stay_within_memory_and_small_requests_get_their_turn() {
             for number in 0..40 {
                 let small = match number % 2 {
                     0 => node.client.commit(&format!("beside-{number}")),
-                    _ => node.client.form("/api/embed", &[], &[("file", b"small")]),
+                    _ => node.client.form("/api/v1/embed", &[], &[("file", b"small")]),
                 };
                 count("small", small.unwrap().status);
             }

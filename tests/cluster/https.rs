@@ -46,7 +46,7 @@ fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     let ca_flag = format!("--ca={}/ca.pem", dir.display());
     wait_for_output(&cluster, &["status", &ca_flag], "healthy:");
 
-    let reply = cluster.nodes[0].client.get("/cluster/status").unwrap();
+    let reply = cluster.nodes[0].client.get("/api/v1/status").unwrap();
     assert!(reply.status == 400 && reply.text().contains("this port speaks TLS"), "{reply:?}");
     expect_output(&cluster, &["records", "list"], 1, "write https:// before the address");
     let other_ca = cluster.dir().join("other.pem");

@@ -203,7 +203,7 @@ fn camera_files_and_bombs_stay_within_512_mib() {
     let client = space.cluster.nodes[0].client.with_timeout(std::time::Duration::from_secs(120));
     let mark = |file: &[u8]| {
         let headers = [("accept", "application/json")];
-        client.form("/api/mark", &headers, &[("file", file), ("for", b"anna")]).unwrap()
+        client.form("/api/v1/mark", &headers, &[("file", file), ("for", b"anna")]).unwrap()
     };
     let tile = image::load_from_memory(default_cover()).unwrap().into_rgb8();
     let large = RgbImage::from_fn(4000, 3000, |x, y| *tile.get_pixel(x / 3 % 512, y / 3 % 512));
@@ -225,7 +225,7 @@ fn camera_files_and_bombs_stay_within_512_mib() {
     let mut encoder = png::Encoder::new(&mut thin, 64 << 20, 1);
     encoder.set_depth(png::BitDepth::One);
     encoder.write_header().unwrap().write_image_data(&vec![0; 8 << 20]).unwrap();
-    assert_eq!(client.post("/api/trace", &[], &thin).unwrap().status, 413);
+    assert_eq!(client.post("/api/v1/trace", &[], &thin).unwrap().status, 413);
 
     let peak = space.cluster.nodes[0].peak_mib();
     assert!(peak <= 512, "{peak} MiB");

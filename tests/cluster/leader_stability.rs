@@ -126,7 +126,7 @@ fn leader_on_a_saturated_host_is_not_deposed() {
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     // Ignore the result: these requests only generate load.
-                    let _ = client.form("/api/embed", &[], &[("file", SECRET)]);
+                    let _ = client.form("/api/v1/embed", &[], &[("file", SECRET)]);
                 }
             });
         }

@@ -43,7 +43,7 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     expect(&cluster, 0, &["backup", "restore", &file]);
-    let trace: TraceResponse = client.post("/api/trace", &[], &copy).unwrap().ok();
+    let trace: TraceResponse = client.post("/api/v1/trace", &[], &copy).unwrap().ok();
     assert_eq!(trace.matched, MatchKind::Mark, "{trace:?}");
 }
 

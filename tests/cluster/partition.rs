@@ -42,7 +42,8 @@ impl ClientHistory {
     /// Embeds `secret`, retrying until it succeeds.
     fn embed(&mut self, client: &Client, id: &str, secret: &[u8]) {
         let response = poll(TIMEOUT, || {
-            let reply = client.form("/api/embed", &[("idempotency-key", id)], &[("file", secret)]);
+            let reply =
+                client.form("/api/v1/embed", &[("idempotency-key", id)], &[("file", secret)]);
             let reply = reply.ok().filter(|reply| reply.status == 200);
             self.retries += usize::from(reply.is_none());
             reply
@@ -153,7 +154,7 @@ fn listing(cluster: &Cluster, index: usize) -> LedgerDump {
     let mut entries = Vec::new();
     let mut after = String::new();
     loop {
-        let path = format!("/api/records?limit={PAGE_SIZE}{after}");
+        let path = format!("/api/v1/records?limit={PAGE_SIZE}{after}");
         let page: RecordsResponse = node.client.get(&path).unwrap().ok();
         entries.extend(page.records.into_iter().map(|r| (r.record.id, r.record.stego_sha256)));
         match page.next {

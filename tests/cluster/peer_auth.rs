@@ -510,7 +510,7 @@ fn forged_messages_neither_take_over_a_raft_id_nor_delete_records() {
     let post =
         |node, path: &str, body: &str| member.post(fleet.raft_address(node), path, body).unwrap();
     // Even for a member, the Raft port serves only its own routes.
-    let reply = post(0, "/api/records", "");
+    let reply = post(0, "/api/v1/records", "");
     assert!(reply.status == 404 && reply.text().contains("this is a Raft port"), "{reply:?}");
     let leader = status.leader_id.clone().unwrap();
     let leader = (0..3).find(|node| fleet.name(*node) == &leader).unwrap();

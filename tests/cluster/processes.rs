@@ -54,7 +54,7 @@ fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
     let mut cluster = Cluster::configured(1, &[]);
     fs::remove_file(start_from_link(&mut cluster)).unwrap();
     let client = &cluster.nodes[0].client;
-    let reply = client.form("/api/capacity", &[], &[("cover", HEIC)]).unwrap();
+    let reply = client.form("/api/v1/capacity", &[], &[("cover", HEIC)]).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     assert_restarts(&cluster, r#"{"action":"crash","restart_after_ms":10}"#);
     assert_restarts(&cluster, r#"{"action":"term","restart_after_ms":10}"#);

@@ -25,7 +25,8 @@ fn copies_are_listed_by_recipient_image_and_time() {
     let (media_type, body) = form::multipart(&fields);
     let headers =
         [("content-type", &*media_type), ("accept", "application/json"), ("idempotency-key", "0")];
-    let _: MarkResponse = cluster.nodes[0].client.post("/api/mark", &headers, &body).unwrap().ok();
+    let _: MarkResponse =
+        cluster.nodes[0].client.post("/api/v1/mark", &headers, &body).unwrap().ok();
 
     let copy = photo.replace("photo.png", "photo.bob.png");
     for (flags, expected) in [

@@ -111,7 +111,7 @@ fn assert_copies_trace(cluster: &Cluster, release: &Release) {
 }
 
 fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
-    let reply = cluster.nodes[index].client.get("/api/records?limit=1000").ok()?;
+    let reply = cluster.nodes[index].client.get("/api/v1/records?limit=1000").ok()?;
     (reply.status == 200).then(|| reply.json::<RecordsResponse>().records.len())
 }
 

@@ -142,7 +142,7 @@ impl Site {
         self.cluster.wait(what, |cluster| {
             TcpStream::connect(("127.0.0.1", cluster.nodes[index].http_port)).ok()?;
             let token = *self.token.lock();
-            let response = read_all(self.send(index, "GET /cluster/status", token));
+            let response = read_all(self.send(index, "GET /api/v1/status", token));
             let status = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
             check(&status).then_some(())
         });

@@ -146,7 +146,7 @@ fn log_of_the_messages_shows_an_election_and_nothing_private() {
         ("for", RECIPIENT.as_bytes()),
         ("title", TITLE.as_bytes()),
     ];
-    assert_eq!(follower.form("/api/mark", &[], &fields).unwrap().status, 200);
+    assert_eq!(follower.form("/api/v1/mark", &[], &fields).unwrap().status, 200);
     expect(&cluster, 0, &["keys", "rotate"]);
 
     // A fourth node joins with an invitation. The log is compacted by then, so it gets a snapshot.
@@ -172,7 +172,7 @@ fn log_of_the_messages_shows_an_election_and_nothing_private() {
     invited.kill();
 
     let secret_text = SecretText::read(&cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
-    let backup = cluster.nodes[0].client.get("/api/ledger").unwrap().body;
+    let backup = cluster.nodes[0].client.get("/admin/backup").unwrap().body;
     let header: BackupHeader =
         serde_json::from_slice(backup.split(|byte| *byte == b'\n').next().unwrap()).unwrap();
     let public = ClusterSecret::public();
@@ -218,7 +218,7 @@ fn rust_log_adds_lines_unless_the_node_has_a_filter_of_its_own() {
 
 /// Adds a backup and the list of keys to `outputs`. Returns the watermark key.
 fn exercise_watermark_key(client: &Client, outputs: &mut Vec<(String, Vec<u8>)>) -> WatermarkKey {
-    let [backup, keys] = ["/api/ledger", "/api/keys"].map(|path| {
+    let [backup, keys] = ["/admin/backup", "/api/keys"].map(|path| {
         let reply = client.get(path).unwrap();
         assert_eq!(reply.status, 200, "{path}: {}", reply.text());
         (path.to_owned(), reply.body)
@@ -240,21 +240,21 @@ fn exercise_node(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
         client.post(path, &headers, &body).unwrap()
     };
     let embed = [("file", FILE_NAME, secret), ("passphrase", "", passphrase)];
-    let embedded = post("/api/embed", "image/png", &embed);
+    let embedded = post("/api/v1/embed", "image/png", &embed);
     assert_eq!(embedded.status, 200, "{}", embedded.text());
     let image = embedded.body.as_slice();
     let extract = [("file", FILE_NAME, image), ("passphrase", "", passphrase)];
-    let extracted = post("/api/extract", "application/octet-stream", &extract);
+    let extracted = post("/api/v1/extract", "application/octet-stream", &extract);
     assert_eq!(extracted.body, secret, "the canary must pass through the node");
     // Random data, which cannot be compressed.
     let large: Vec<u8> = SmallRng::seed_from_u64(1).random_iter().take(4 << 20).collect();
     let wrong = [PASSPHRASE, "-and-more"].concat();
     let cases: [(&str, u16, &[Field<'_>]); 6] = [
-        ("/api/embed", 200, &embed),
+        ("/api/v1/embed", 200, &embed),
         // Without a passphrase, the secret takes another path through the code.
-        ("/api/embed", 200, &[("file", FILE_NAME, secret)]),
+        ("/api/v1/embed", 200, &[("file", FILE_NAME, secret)]),
         (
-            "/api/embed",
+            "/api/v1/embed",
             413,
             &[
                 ("file", FILE_NAME, &large),
@@ -262,9 +262,13 @@ fn exercise_node(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
                 ("cover", FILE_NAME, image),
             ],
         ),
-        ("/api/embed", 415, &[("file", FILE_NAME, secret), ("cover", FILE_NAME, secret)]),
-        ("/api/extract", 422, &[("file", FILE_NAME, image), ("passphrase", "", wrong.as_bytes())]),
-        ("/api/extract", 415, &[("file", FILE_NAME, secret), ("passphrase", "", passphrase)]),
+        ("/api/v1/embed", 415, &[("file", FILE_NAME, secret), ("cover", FILE_NAME, secret)]),
+        (
+            "/api/v1/extract",
+            422,
+            &[("file", FILE_NAME, image), ("passphrase", "", wrong.as_bytes())],
+        ),
+        ("/api/v1/extract", 415, &[("file", FILE_NAME, secret), ("passphrase", "", passphrase)]),
     ];
     let mut outputs = Vec::new();
     for (case, (path, status, fields)) in cases.iter().enumerate() {
@@ -275,7 +279,7 @@ fn exercise_node(number: usize, client: &Client) -> Vec<(String, Vec<u8>)> {
             outputs.push((format!("{path} of n{}, case {case}", number + 1), reply.body));
         }
     }
-    for path in ["/metrics", "/api/records?limit=1000", "/cluster/status", "/cluster/node"] {
+    for path in ["/metrics", "/api/v1/records?limit=1000", "/api/v1/status", "/cluster/node"] {
         outputs.push((path.to_owned(), client.get(path).unwrap().body));
     }
     outputs
@@ -346,11 +350,11 @@ fn exercise_tokens(node: &str, client: &Client) -> Vec<(String, Vec<u8>)> {
         (UNKNOWN, 401, 401, 401),
     ] {
         let client = client.with_token(token);
-        check("/api/records", read, client.get("/api/records").unwrap());
+        check("/api/v1/records", read, client.get("/api/v1/records").unwrap());
         check("/metrics", read, client.get("/metrics").unwrap());
         check("/api/commit", commit, client.post("/api/commit", &[], &[]).unwrap());
-        check("/admin/restore", admin, client.post("/admin/restore", &[], &[]).unwrap());
-        let path = format!("/api/records?q={MISPLACED}");
+        check("/admin/faults/end", admin, client.post("/admin/faults/end", &[], &[]).unwrap());
+        let path = format!("/api/v1/records?q={MISPLACED}");
         check("a query", read, client.get(&path).unwrap());
     }
     let anonymous = client.without_token();
@@ -362,10 +366,10 @@ fn exercise_tokens(node: &str, client: &Client) -> Vec<(String, Vec<u8>)> {
         ("x-token", ADMIN.to_owned()),
     ] {
         let headers = [(header.0, header.1.as_str())];
-        check("a header", 401, anonymous.request("GET", "/api/records", &headers).unwrap());
+        check("a header", 401, anonymous.request("GET", "/api/v1/records", &headers).unwrap());
     }
     let headers = [("origin", "http://evil.example"), ("authorization", "Bearer x")];
-    check("a page", 403, anonymous.request("GET", "/api/records", &headers).unwrap());
+    check("a page", 403, anonymous.request("GET", "/api/v1/records", &headers).unwrap());
     outputs
 }
 
@@ -375,12 +379,14 @@ fn exercise_admin(cluster: &Cluster) -> Vec<(String, Vec<u8>)> {
     let json = [("content-type", "application/json")];
     let mut outputs = Vec::new();
     for body in [&br#"{"action":"isolate","node":"n2"}"#[..], br#"{"action":"nonsense"}"#] {
-        outputs
-            .push(("/admin/fail".to_owned(), admin.post("/admin/fail", &json, body).unwrap().body));
+        outputs.push((
+            "/admin/faults".to_owned(),
+            admin.post("/admin/faults", &json, body).unwrap().body,
+        ));
     }
-    let restore = admin.post("/admin/restore", &json, br#"{"node":"n2"}"#).unwrap();
+    let restore = admin.post("/admin/faults/end", &json, br#"{"node":"n2"}"#).unwrap();
     assert_eq!(restore.status, 200, "{}", restore.text());
-    outputs.push(("/admin/restore".to_owned(), restore.body));
+    outputs.push(("/admin/faults/end".to_owned(), restore.body));
     cluster.wait_healthy();
     outputs
 }

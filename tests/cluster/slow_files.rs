@@ -67,7 +67,7 @@ fn decoder_ends_with_its_client_or_at_its_limit() {
     let length = tiff.len();
     write!(
         socket,
-        "POST /api/trace HTTP/1.1\r\nhost: localhost\r\nauthorization: {}\r\n\
+        "POST /api/v1/trace HTTP/1.1\r\nhost: localhost\r\nauthorization: {}\r\n\
          content-length: {length}\r\n\r\n",
         crate::admin_origin::bearer(node)
     )
@@ -78,7 +78,7 @@ fn decoder_ends_with_its_client_or_at_its_limit() {
     cluster.wait("the decoder is killed", |_| (!is_decoding(node.pid())).then_some(()));
 
     let client = node.client.with_timeout(Duration::from_secs(120));
-    let reply = client.post("/api/trace", &[], &slow_tiff(496, 40 << 20)).unwrap();
+    let reply = client.post("/api/v1/trace", &[], &slow_tiff(496, 40 << 20)).unwrap();
     assert_eq!(reply.status, 413, "{}", reply.text());
     assert!(reply.text().contains("do not send it again"), "{}", reply.text());
 }

@@ -26,7 +26,7 @@ fn status_of(reply: Result<Reply, String>) -> u16 {
 }
 
 fn embed(client: &Client, headers: &[(&str, &str)]) -> Reply {
-    client.form("/api/embed", headers, &[("file", SECRET)]).unwrap()
+    client.form("/api/v1/embed", headers, &[("file", SECRET)]).unwrap()
 }
 
 /// Asserts that an embed has succeeded, and says that it made no record.
@@ -50,7 +50,7 @@ pub fn assert_records_need_a_quorum(cluster: &Cluster, index: usize, count: &str
     for (request, reply) in [
         ("embed", embed(client, &[("x-durability", "quorum")])),
         ("commit", client.post("/api/commit", &none, &[]).unwrap()),
-        ("mark", client.form("/api/mark", &none, &image).unwrap()),
+        ("mark", client.form("/api/v1/mark", &none, &image).unwrap()),
         ("erasure", client.post("/admin/forget", &json, br#"{"for":"anna"}"#).unwrap()),
     ] {
         assert_eq!(reply.status, 503, "{request}: {}", reply.text());
@@ -144,10 +144,10 @@ fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
     let image = embed(isolated, &[("accept", "image/*")]);
     assert_eq!((image.status, image.header("x-durability")), (200, "none"));
     let accept = [("accept", "application/octet-stream")];
-    let extracted = isolated.form("/api/extract", &accept, &[("file", &image.body)]).unwrap();
+    let extracted = isolated.form("/api/v1/extract", &accept, &[("file", &image.body)]).unwrap();
     assert_eq!(extracted.body, SECRET, "{}", extracted.text());
     assert_records_need_a_quorum(&cluster, solo, ONE_OF_THREE);
-    assert_eq!(status_of(isolated.get("/api/records")), 503);
+    assert_eq!(status_of(isolated.get("/api/v1/records")), 503);
     assert_eq!(isolated.record_ids().unwrap(), before);
 
     isolated.restore();

@@ -18,7 +18,7 @@ const LATE_EXIT: [&str; 1] = ["timings.preset=wan"];
 /// Injects the fault `action` into a node. `extra` is added to the request's body.
 fn fail(client: &Client, action: &str, extra: &str) {
     let body = format!("{{\"action\":\"{action}\"{extra}}}");
-    let reply = client.post("/admin/fail", &[], body.as_bytes()).unwrap();
+    let reply = client.post("/admin/faults", &[], body.as_bytes()).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 
@@ -65,11 +65,11 @@ fn frozen_leader_is_replaced_and_serves_no_stale_reads_on_resume() {
         let write = scope.spawn(|| stopped.commit("while-stopped"));
         acknowledged.extend(commit_all(&clients, "meanwhile", 9));
         let last = acknowledged.last().unwrap().clone();
-        let read = scope.spawn(|| stopped.get("/api/records/before-0000"));
+        let read = scope.spawn(|| stopped.get("/api/v1/records/before-0000"));
         cluster.nodes[old].thaw();
         // These reads start after the last acknowledgement, so they must see that record or fail.
         for _ in 0..20 {
-            let reply = stopped.get(&format!("/api/records/{last}")).unwrap();
+            let reply = stopped.get(&format!("/api/v1/records/{last}")).unwrap();
             assert!([200, 503].contains(&reply.status), "{}: {}", reply.status, reply.text());
         }
         let read = read.join().unwrap().unwrap();
@@ -160,7 +160,7 @@ fn leader_with_a_stuck_disk_transfers_leadership() {
         (own.condition == Some(NodeCondition::StuckDisk)).then_some(own)
     });
     assert!(!own.healthy && own.write_age_ms.is_some_and(|age| age > 1000.0), "{own:#?}");
-    let reply = cluster.nodes[old].client.get("/api/records?limit=1").unwrap();
+    let reply = cluster.nodes[old].client.get("/api/v1/records?limit=1").unwrap();
     assert_eq!(reply.status, 503, "{}", reply.text());
     assert_eq!(reply.json::<Problem>().code, Code::NoQuorum);
     assert!(reply.text().contains("stuck disk"), "{}", reply.text());
@@ -231,7 +231,7 @@ fn isolated_leader_returns_503_and_recovers() {
     assert_eq!((reply.status, reply.json::<Problem>().code), (503, Code::NoQuorum));
     let new = wait_for_new_leader(&cluster, old);
     let acknowledged = commit_all(&[&cluster.nodes[new].client], "meanwhile", 5);
-    assert_eq!(client.post("/admin/restore", &[], b"{}").unwrap().status, 200);
+    assert_eq!(client.post("/admin/faults/end", &[], b"{}").unwrap().status, 200);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }

@@ -13,7 +13,7 @@ const SECRET: &[u8] = b"the ledger forgets nothing that it acknowledged";
 
 fn embed(client: &Client, key: &str, secret: &[u8]) -> Reply {
     let fields: [(&str, &[u8]); 2] = [("file", secret), ("passphrase", b"correct horse")];
-    client.form("/api/embed", &[("idempotency-key", key)], &fields).unwrap()
+    client.form("/api/v1/embed", &[("idempotency-key", key)], &fields).unwrap()
 }
 
 fn png(embedded: &EmbedResponse) -> Vec<u8> {
@@ -30,21 +30,22 @@ fn any_node_extracts_and_traces_what_another_embedded() {
     assert_eq!(embedded.summary.secret_size_bytes, SECRET.len() as u64);
 
     // Do not wait: an acknowledged record must be visible to every linearizable read.
-    let record: RecordView = third.client.get("/api/records/image-1").unwrap().ok();
+    let record: RecordView = third.client.get("/api/v1/records/image-1").unwrap().ok();
     assert_eq!(record.record.stego_sha256, embedded.summary.sha256);
     assert_eq!(record.record.node.as_str(), "n1");
 
     let image = png(&embedded);
     let fields: [(&str, &[u8]); 2] = [("file", &image), ("passphrase", b"correct horse")];
-    let extracted: ExtractResponse = second.client.form("/api/extract", &[], &fields).unwrap().ok();
+    let extracted: ExtractResponse =
+        second.client.form("/api/v1/extract", &[], &fields).unwrap().ok();
     assert_eq!(BASE64_STANDARD.decode(extracted.recovered_b64).as_deref(), Ok(SECRET));
 
     let fields: [(&str, &[u8]); 2] = [("file", &image), ("passphrase", b"wrong horse")];
-    let rejected = second.client.form("/api/extract", &[], &fields).unwrap();
+    let rejected = second.client.form("/api/v1/extract", &[], &fields).unwrap();
     assert_eq!(rejected.status, 422, "{}", rejected.text());
 
     let traced: TraceResponse =
-        second.client.form("/api/trace", &[], &[("file", &image)]).unwrap().ok();
+        second.client.form("/api/v1/trace", &[], &[("file", &image)]).unwrap().ok();
     assert_eq!(traced.matched, MatchKind::Exact);
     assert_eq!(traced.records[0].record.id.as_str(), "image-1");
 }
@@ -67,7 +68,7 @@ fn commands_and_http_read_a_passphrase_alike() {
     let cluster = Cluster::formed(1, &[]);
     let extract = |image: &[u8], passphrase: &[u8]| {
         let fields = [("file", image), ("passphrase", passphrase)];
-        cluster.nodes[0].client.form("/api/extract", &[], &fields).unwrap()
+        cluster.nodes[0].client.form("/api/v1/extract", &[], &fields).unwrap()
     };
     let key = "cafe\u{301}\r\n".repeat(200);
     std::fs::write(cluster.dir().join("key"), &key).unwrap();

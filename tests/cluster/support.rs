@@ -229,15 +229,15 @@ impl Client {
         all
     }
 
-    /// Injects a fault into the node. `request` is the body of `/admin/fail`.
+    /// Injects a fault into the node. `request` is the body of `/admin/faults`.
     pub fn fail(&self, request: &str) {
         let json = [("content-type", "application/json")];
-        let reply = self.post("/admin/fail", &json, request.as_bytes()).unwrap();
+        let reply = self.post("/admin/faults", &json, request.as_bytes()).unwrap();
         assert_eq!(reply.status, 200, "{request}: {}", reply.text());
     }
 
     pub fn restore(&self) {
-        let reply = self.post("/admin/restore", &[], &[]).unwrap();
+        let reply = self.post("/admin/faults/end", &[], &[]).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
 
@@ -301,7 +301,7 @@ impl Client {
     }
 
     pub fn status(&self) -> Option<ClusterStatus> {
-        self.get("/cluster/status").ok().filter(|reply| reply.status == 200).map(|r| r.json())
+        self.get("/api/v1/status").ok().filter(|reply| reply.status == 200).map(|r| r.json())
     }
 
     /// Returns the ids of all records that this node holds.
@@ -309,7 +309,7 @@ impl Client {
         let mut ids = BTreeSet::new();
         let mut after = String::new();
         loop {
-            let path = format!("/api/records?consistency=stale&limit={PAGE_SIZE}{after}");
+            let path = format!("/api/v1/records?consistency=stale&limit={PAGE_SIZE}{after}");
             let page: RecordsResponse = self.get(&path)?.ok();
             ids.extend(page.records.iter().map(|view| view.record.id.to_string()));
             match page.next {
@@ -673,7 +673,7 @@ impl Cluster {
     pub fn caught_up(&self, index: usize) -> BTreeSet<String> {
         let node = &self.nodes[index];
         self.wait(&format!("{} reads linearizably", node.name), |_| {
-            node.client.get("/api/records?limit=1").ok().filter(|reply| reply.status == 200)
+            node.client.get("/api/v1/records?limit=1").ok().filter(|reply| reply.status == 200)
         });
         node.client.record_ids().unwrap()
     }

@@ -17,7 +17,7 @@ fn end(client: &Client, run: &str) -> Value {
 }
 
 fn backup(client: &Client) -> String {
-    let reply = client.get("/api/ledger?consistency=stale").unwrap();
+    let reply = client.get("/admin/backup?consistency=stale").unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     String::from_utf8(reply.body).unwrap()
 }
@@ -46,7 +46,7 @@ fn records_of_a_run_are_invisible_and_survive_restarts_and_snapshots() {
     for number in 0..150 {
         assert_eq!(commit(&client, "one", &format!("id-{number:04}"))["replayed"], false);
     }
-    let marked = client.form("/api/mark", &[("x-test-run", "one")], &[("for", b"a")]).unwrap();
+    let marked = client.form("/api/v1/mark", &[("x-test-run", "one")], &[("for", b"a")]).unwrap();
     assert!(marked.status == 400 && marked.text().contains("X-Test-Run"), "{marked:?}");
 
     for (run, id) in [("one", "shared"), ("two", "shared"), ("two", "id-0000"), ("two", "only")] {
@@ -58,8 +58,8 @@ fn records_of_a_run_are_invisible_and_survive_restarts_and_snapshots() {
     assert_eq!(client.commit("shared").unwrap().ok::<Value>()["replayed"], false);
     real.insert("shared".to_owned());
     assert_eq!(cluster.caught_up(0), real);
-    assert_eq!(client.get("/api/records?consistency=stale").unwrap().ok::<Value>()["total"], 2);
-    assert_eq!(client.get("/api/records/only?consistency=stale").unwrap().status, 404);
+    assert_eq!(client.get("/api/v1/records?consistency=stale").unwrap().ok::<Value>()["total"], 2);
+    assert_eq!(client.get("/api/v1/records/only?consistency=stale").unwrap().status, 404);
     assert!(!backup(&client).contains("test_run"));
 
     (0..2).for_each(|index| cluster.kill(index));

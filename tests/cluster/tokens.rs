@@ -70,9 +70,9 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     ] {
         let actual = [
             code(client, "/healthz", None),
-            code(client, "/api/records", None),
+            code(client, "/api/v1/records", None),
             code(client, "/api/commit", Some("")),
-            code(client, "/admin/restore", Some("")),
+            code(client, "/admin/faults/end", Some("")),
         ];
         assert_eq!(actual, expected, "{client:?}");
     }
@@ -93,7 +93,7 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     assert!(transferred.status.success(), "{transferred:?}");
 
     // Records and the log of admin requests identify the client by its token's name.
-    let records: Value = reader.get("/api/records?limit=1000").unwrap().ok();
+    let records: Value = reader.get("/api/v1/records?limit=1000").unwrap().ok();
     let records = records["records"].as_array().unwrap();
     assert!(records.iter().all(|record| record["by"].is_string()), "{records:?}");
     let by_embedder = |record: &Value| record["by"] == "embeder" && record["id"] != Value::Null;
@@ -113,9 +113,9 @@ fn roles_are_enforced_and_the_token_file_is_reloaded() {
     write(&file, &all[1..]);
     assert!(events.read_to_string().expect("the stream ends").contains("event:status"));
     cluster.wait("the removed token is rejected", |_| {
-        (code(&reader, "/api/records", None) == 401).then_some(())
+        (code(&reader, "/api/v1/records", None) == 401).then_some(())
     });
-    assert_eq!(code(&reader.with_token(EMBED), "/api/records", None), 200);
+    assert_eq!(code(&reader.with_token(EMBED), "/api/v1/records", None), 200);
     for node in &cluster.nodes {
         let log = node.log();
         for token in [READ, EMBED, ADMIN] {

@@ -40,7 +40,7 @@ pub fn expect_output(cluster: &Cluster, args: &[&str], code: i32, part: &str) ->
 pub fn mark(client: &Client, recipient: &str) -> Vec<u8> {
     let image = stegcluster_stego::default_cover();
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
-    let reply = client.form("/api/mark", &[("accept", "image/*")], &fields).unwrap();
+    let reply = client.form("/api/v1/mark", &[("accept", "image/*")], &fields).unwrap();
     assert_eq!(
         (reply.status, reply.header("content-type")),
         (200, "image/png"),
@@ -71,7 +71,7 @@ pub fn crop(png: &[u8]) -> Vec<u8> {
 
 pub fn trace(client: &Client, image: &[u8], query: &str) -> TraceResponse {
     let client = client.with_timeout(SEARCH_TIMEOUT);
-    client.post(&format!("/api/trace{query}"), &[], image).unwrap().ok()
+    client.post(&format!("/api/v1/trace{query}"), &[], image).unwrap().ok()
 }
 
 #[track_caller]
@@ -135,7 +135,7 @@ fn watermarks_are_traced_after_a_restore() {
 /// Marks `image` for `recipient`. Returns the copy and its warning.
 fn mark_image(client: &Client, image: &[u8], recipient: &str) -> (Vec<u8>, String) {
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
-    let reply = client.form("/api/mark", &[("accept", "image/*")], &fields).unwrap();
+    let reply = client.form("/api/v1/mark", &[("accept", "image/*")], &fields).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     let warning = reply.header("x-warning").to_owned();
     (reply.body, warning)
@@ -168,7 +168,7 @@ fn chain_of_cropped_copies_is_named_in_order_across_a_key_rotation() {
     let leak = crop(&carl);
     assert_eq!(recipients(&trace(client, &leak, "")), ["anna", "bob", "carl"]);
     let fields = [("file", &leak[..]), ("original", original)];
-    let informed: TraceResponse = client.form("/api/trace", &[], &fields).unwrap().ok();
+    let informed: TraceResponse = client.form("/api/v1/trace", &[], &fields).unwrap().ok();
     assert_eq!(recipients(&informed), ["anna", "bob", "carl"]);
     // Those who came later had no part in an earlier copy.
     assert_eq!(recipients(&trace(client, &crop(&bob), "")), ["anna", "bob"]);

@@ -209,7 +209,7 @@ fn every_public_route_below_api_has_a_version() {
 }
 
 #[tokio::test]
-async fn old_paths_respond_like_the_current_ones() {
+async fn aliases_respond_like_their_routes() {
     let routes = router(&PauseGate::default());
     let described: BTreeSet<_> = described().into_iter().map(|(path, _)| path).collect();
     for (old, current) in aliases::ALIASES {
@@ -227,7 +227,7 @@ async fn old_paths_respond_like_the_current_ones() {
             }
         }
     }
-    assert_eq!(status_of(&routes, "get", "/api/marks").await, StatusCode::NOT_FOUND);
+    assert_eq!(status_of(&routes, "get", "/api/embeds").await, StatusCode::NOT_FOUND);
 }
 
 #[test]
@@ -452,13 +452,13 @@ async fn only_pages_of_members_may_read_responses() {
     let member = "http://192.0.2.2:8082";
     let preflight = ("access-control-request-method", "POST");
     for (method, target, origin, expected, is_allowed) in [
-        ("get", "/cluster/status", member, 200, true),
+        ("get", "/api/v1/status", member, 200, true),
         ("get", "/api/v1/records?limit=0", member, 403, true),
         ("post", "/api/commit", member, 403, true),
         ("post", "/api/test-runs/some-run/end", member, 200, true),
         ("options", "/api/v1/embed", member, 204, true),
         ("options", "/admin/faults", member, 204, true),
-        ("get", "/cluster/status", "http://evil.example", 200, false),
+        ("get", "/api/v1/status", "http://evil.example", 200, false),
         ("post", "/api/commit", "http://evil.example", 403, false),
         ("options", "/api/v1/embed", "http://evil.example", 403, false),
     ] {
@@ -481,7 +481,7 @@ async fn only_pages_of_members_may_read_responses() {
         }
     }
     let cookie = [("origin", "http://evil.example"), ("authorization", "Bearer x")];
-    let response = send_from(&routes, "get", "/cluster/status", &cookie, local).await;
+    let response = send_from(&routes, "get", "/api/v1/status", &cookie, local).await;
     assert_eq!(response.status(), 403, "credentials of a foreign page");
 }
 
@@ -539,12 +539,11 @@ async fn with_tokens_each_route_needs_its_role() {
         }
     }
     for target in [
-        "/api/ledger",
-        "/api/ledger/",
-        "//api//ledger",
-        "/api/v1/ledger",
-        "/api/%6cedger",
-        "/cluster/../api/ledger",
+        "/admin/backup/",
+        "/api/v1/backup",
+        "/%61dmin/backup",
+        "/cluster/../admin/backup",
+        "/api/v1/embed/../../admin/backup",
         "//admin//backup",
     ] {
         assert!([403, 404].contains(&status_as("embed", "get", target).await), "{target}");
@@ -560,7 +559,7 @@ async fn paused_node_serves_only_status_and_admin_routes() {
     let pause = PauseGate::default();
     pause.pause();
     let routes = router(&pause);
-    for target in ["/healthz", "/metrics", "/cluster/status"] {
+    for target in ["/healthz", "/metrics", "/api/v1/status"] {
         assert_eq!(status_of(&routes, "get", target).await, StatusCode::OK, "{target}");
     }
     for (method, target) in [("post", "/api/commit"), ("get", "/"), ("get", "/cluster/events")] {
@@ -701,7 +700,7 @@ async fn visitor_past_the_limit_embeds_without_a_record() {
         make_service(node.service.clone(), PauseGate::default(), access, Exposure::Private);
     let fixture = Fixture { node, server: server(local_caller()) };
     let embed = async |headers: &[(&str, &str)], secret: &[u8]| {
-        fixture.form("/api/embed", headers, &[("file", secret)]).await
+        fixture.form("/api/v1/embed", headers, &[("file", secret)]).await
     };
     let first = [("idempotency-key", "first")];
     assert_eq!(embed(&first, b"noon").await.json()["durability"], "quorum");
@@ -1235,7 +1234,7 @@ async fn status_of_a_stuck_runtime_expires_on_every_route() {
         for path in ["/healthz", "/readyz", "/leaderz"] {
             assert_eq!(fixture.get(path).await.status() == 200, is_current, "{path}");
         }
-        let status = fixture.get("/cluster/status").await.json();
+        let status = fixture.get("/api/v1/status").await.json();
         assert_eq!(status["quorum"], is_current);
         assert_eq!(status["nodes"][0]["healthy"], is_current);
         assert_eq!(status["leader_id"] == "n1", is_current);

@@ -506,11 +506,10 @@ add the original for stronger evidence";
         ] {
             response.images[0].detection = detection;
             response.images[0].forgery_check = Some(check);
-            response.images[0].evidence_pixels = Some(450);
             let summary = summary(&response, false);
             let proves = summary.entries[0].details.last().unwrap();
             assert!(proves.starts_with("this does not prove who leaked it"), "{proves}");
-            assert!(proves.contains(limit) && !proves.contains("450"), "{proves}");
+            assert!(proves.contains(limit), "{proves}");
             assert_eq!(summary.remedy.is_some(), detection == DetectionMode::Blind);
         }
     }

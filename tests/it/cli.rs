@@ -121,51 +121,6 @@ fn connection_flags_work_in_any_position_and_are_never_ignored() {
 }
 
 #[test]
-fn old_spellings_are_rejected() {
-    // The last word of each line is the old one.
-    for line in [
-        "verify",
-        "restore",
-        "backup --out",
-        "backup verify --secret-file",
-        "backup restore --secret-file",
-        "version",
-        "analyze",
-        "members list",
-        "members replace",
-        "members remove --timeout-s",
-        "records export",
-        "status --timeout-ms",
-        "status --interval-ms",
-        "serve --print-config --secret-file",
-        "capacity --cover",
-        "capacity --passphrase",
-        "capacity -p",
-        "extract --offline",
-        "embed --id",
-        "embed --idempotency-key",
-        "embed --offline",
-        "embed --verbose",
-        "embed a b",
-        "embed --report",
-        "embed --keep-metadata",
-        "mark --keep-metadata",
-        "kill-leader --servers=127.0.0.1:1 --force",
-        "kill-leader --servers=127.0.0.1:1 --signal kill",
-        "kill-leader --servers=127.0.0.1:1 --signal stop",
-        "kill-leader --stop-ms",
-        "failover-drill --html",
-        "failover-drill --rounds",
-    ] {
-        let args: Vec<&str> = line.split(' ').collect();
-        let output = stegcluster(&args, &[]);
-        let text = stderr(&output);
-        assert_eq!(output.status.code(), Some(2), "{line}: {text}");
-        assert!(text.contains(&format!("'{}'", args.last().unwrap())), "{line}: {text}");
-    }
-}
-
-#[test]
 fn invalid_config_prints_one_line_and_exits_with_2() {
     let table: &[ErrorCase] = &[
         (

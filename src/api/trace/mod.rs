@@ -230,11 +230,6 @@ pub struct TracedImage {
     /// What could explain the weakest name. Absent if nobody is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgery_check: Option<ForgeryCheck>,
-    /// Only for programs that were written for version 0.3.0; use `forgery_check` instead. A forger
-    /// needs a published image with a longer side than this, often a much longer one. Absent if
-    /// nobody is named, if detection is blind, or if the traced file has too little detail.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evidence_pixels: Option<u32>,
     /// Which versions of the named copies could be the source of the watermark, for a person to
     /// read. Absent if nobody is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]

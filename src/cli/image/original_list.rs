@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use itertools::Itertools as _;
-use stegcluster_api::ident::ClusterUuid;
 use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_types::Digest;
@@ -32,8 +31,6 @@ const LIST_FILE: &str = "originals/list";
 pub struct ListedOriginal {
     /// The absolute path, without symbolic links.
     pub path: PathBuf,
-    /// The cluster that has marked it. A proxy may hide that. Only version 0.6.0 uses this.
-    pub cluster: Option<ClusterUuid>,
     pub sha256: Digest,
     /// The SHA-256 again, if the record is too old to have a pixel digest.
     pub pixel_digest: Digest,
@@ -42,10 +39,10 @@ pub struct ListedOriginal {
 impl ListedOriginal {
     /// Returns the entry for the file at `path`, from which `copy` was made. Returns `None` for a
     /// pipe.
-    pub fn new(path: &Path, cluster: Option<ClusterUuid>, copy: &Record) -> Option<Self> {
+    pub fn new(path: &Path, copy: &Record) -> Option<Self> {
         let path = path.canonicalize().ok().filter(|path| path.is_file())?;
         let sha256 = copy.cover_sha256;
-        Some(Self { path, cluster, sha256, pixel_digest: copy.pixel_digest().unwrap_or(sha256) })
+        Some(Self { path, sha256, pixel_digest: copy.pixel_digest().unwrap_or(sha256) })
     }
 
     /// Returns true if `digest`, from a record, stands for the image that was marked.
@@ -55,18 +52,16 @@ impl ListedOriginal {
 
     fn parse(entry: &[u8]) -> Option<Self> {
         let fields = entry.splitn(4, |&byte| byte == b' ');
-        let (cluster, sha256, pixel_digest, path) = fields.collect_tuple()?;
+        let (_unused, sha256, pixel_digest, path) = fields.collect_tuple()?;
         Some(Self {
             path: OsStr::from_bytes(path).into(),
-            cluster: str::from_utf8(cluster).ok()?.parse().ok().map(ClusterUuid),
             sha256: str::from_utf8(sha256).ok()?.parse().ok()?,
             pixel_digest: str::from_utf8(pixel_digest).ok()?.parse().ok()?,
         })
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        let cluster = self.cluster.map_or_else(|| "-".to_owned(), |cluster| cluster.0.to_string());
-        let fields = format!("{cluster} {} {} ", self.sha256, self.pixel_digest);
+        let fields = format!("- {} {} ", self.sha256, self.pixel_digest);
         [fields.as_bytes(), self.path.as_os_str().as_bytes(), b"\0"].concat()
     }
 }
@@ -175,7 +170,6 @@ mod tests {
     fn entry(path: &[u8], content: &[u8]) -> ListedOriginal {
         ListedOriginal {
             path: OsStr::from_bytes(path).into(),
-            cluster: Some(ClusterUuid(uuid::Uuid::max())),
             sha256: Digest::sha256(content),
             pixel_digest: Digest::sha256(b"pixels"),
         }
@@ -186,7 +180,7 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let list = OriginalList::in_dir(state.path());
         assert_eq!(list.read().unwrap(), []);
-        let odd = ListedOriginal { cluster: None, ..entry(b"/a b\n\xff.jpg", b"odd") };
+        let odd = entry(b"/a b\n\xff.jpg", b"odd");
         list.add(vec![entry(b"/slide.png", b"old"), odd.clone()]).unwrap();
         list.add(vec![entry(b"/b.jpg", b"b"), entry(b"/slide.png", b"new")]).unwrap();
         assert_eq!(

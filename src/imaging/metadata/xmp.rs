@@ -194,7 +194,7 @@ pub(super) fn reading_bytes(packet_bytes: usize) -> usize {
 /// Returns a packet that fits in a JPEG segment, or `None` if there is no text.
 pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
     let mut body = String::new();
-    // These three are always declared, as in version 0.6.0. So a copy without terms keeps its bytes.
+    // These three are declared even if unused: a retry must give a recorded copy the same bytes.
     let mut namespaces = vec![DC, EXIF, PHOTOSHOP];
     for (property, namespace, name, form) in NAMES {
         if let Some(element) = element(&namespace, name, form, fields.texts(property)) {

@@ -33,7 +33,7 @@ use crate::service::{Clearance, Service};
 
 /// The regular interval between `status` events grows by this much with each node.
 const STATUS_INTERVAL_PER_NODE: Duration = Duration::from_millis(400);
-/// The dashboard of version 0.6.0 takes a status for outdated after 2.5 s.
+/// The route's description promises a status at least this often.
 const STATUS_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The shortest time before a status that reports a write.
 const WRITE_PAUSE_MIN: Duration = Duration::from_millis(100);

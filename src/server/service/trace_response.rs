@@ -8,9 +8,7 @@ use stegcluster_api::trace::{
 };
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_types::{Digest, Warning};
-use stegcluster_watermark::{
-    CopyIndex as _, Findings, Geometry, LocatedImage, Outcome, Stray, SuspectImage,
-};
+use stegcluster_watermark::{Findings, Geometry, LocatedImage, Outcome, Stray, SuspectImage};
 
 use super::Result;
 use super::copies::LedgerCopies;
@@ -250,7 +248,6 @@ fn describe_image(
         threshold: image.scores.threshold,
         confirmation_threshold: image.scores.confirmation_threshold,
         forgery_check: None,
-        evidence_pixels: image.scores.evidence_pixels,
         proves: None,
         scores,
     };

@@ -165,10 +165,6 @@ pub struct Scores {
     pub confirmation_threshold: f32,
     /// What could explain the weakest name.
     pub forgery_check: ForgeryCheck,
-    /// The long side, in pixels, at which the finest band with each named fingerprint begins. A
-    /// forger needs more than that. `None` if detection is blind, or if the suspect has too little
-    /// detail.
-    pub evidence_pixels: Option<u32>,
 }
 
 impl Scores {
@@ -333,7 +329,6 @@ pub(crate) fn accuse(
             Mode::Blind => ForgeryCheck::NotChecked,
             Mode::Informed => ForgeryCheck::Thumbnail,
         },
-        evidence_pixels: None,
     };
     scores.sort();
     scores

@@ -12,7 +12,7 @@ use stegcluster_types::ForgeryCheck;
 
 use crate::signal::frame::Frame;
 use crate::trace::accuse::{Outcome, Scores};
-use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
+use crate::verify::detail::{BANDS, BandStrength, Estimate, Strengths};
 
 /// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400
 /// pixels had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of the photos of
@@ -56,7 +56,6 @@ pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: F
     if band == Some(BANDS - 1) && long_side.round() > THUMBNAIL_PIXELS_MAX {
         scores.forgery_check = ForgeryCheck::LargerPost;
     }
-    scores.evidence_pixels = band.map(|band| band_start_pixels(band, frame));
     scores.sort();
 }
 
@@ -98,14 +97,6 @@ fn highest_shares(all: &[&Strengths]) -> [f32; BANDS] {
 /// Returns the finest band in which the copy was found.
 fn finest_band(own: &Strengths) -> Option<usize> {
     own.iter().rposition(|strength| strength.is_some_and(is_reached))
-}
-
-/// Returns the long side of the smallest image that has anything of `band`.
-fn band_start_pixels(band: usize, frame: Frame) -> u32 {
-    let [width, height] = frame.extent();
-    // One cycle needs two pixels. The result is rounded down to tens.
-    let pixels = (2.0 * BAND_EDGES[band] * width.max(height)) as u32 / 10 * 10;
-    pixels.min(frame.pixels[0].max(frame.pixels[1]) as u32)
 }
 
 /// Returns true if the source of the suspect certainly had this band.
@@ -177,11 +168,9 @@ mod tests {
 
     #[test]
     fn evidence_reaches_the_finest_band_with_the_watermark() {
-        let reach = |details| {
-            finest_band(&strengths(1.0, details, 0.05)).map(|band| band_start_pixels(band, PHOTO))
-        };
-        assert_eq!(reach([1.0, 1.0, 1.0]), Some(450));
-        assert_eq!(reach([1.0, 0.1, 0.0]), Some(220));
+        let reach = |details| finest_band(&strengths(1.0, details, 0.05));
+        assert_eq!(reach([1.0, 1.0, 1.0]), Some(BANDS - 1));
+        assert_eq!(reach([1.0, 0.1, 0.0]), Some(0));
         assert_eq!(reach([0.1, 0.0, 0.0]), None);
     }
 }

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::ident::{ClusterUuid, counted};
+use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
@@ -29,8 +29,7 @@ use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::{Client, ClientError, MarkRequest, Servers};
-use stegcluster_ops::discovery::Cluster;
+use stegcluster_ops::client::{Client, ClientError, MarkRequest};
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
@@ -46,8 +45,6 @@ use crate::flags::servers::{ServersArgs, watermark_client};
 use crate::output;
 use crate::output::destination::Destination;
 
-/// The release that removes usage terms and the like from the metadata of a copy.
-const VERSION_WITHOUT_TERMS: &str = "0.6.0";
 const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an earlier run keep the old \
     metadata; --force makes all copies again";
 
@@ -200,7 +197,6 @@ impl CopyOutcome {
 struct Marker<'a> {
     args: &'a MarkArgs,
     client: &'a Client,
-    cluster: Option<ClusterUuid>,
     delivery: &'a Delivery<'a>,
     /// Maps each directory with a manifest to that manifest.
     manifests: BTreeMap<PathBuf, Mutex<Manifest>>,
@@ -247,7 +243,6 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let manifests = open_manifests(args, &delivery, &jobs)?;
     let cluster = args.servers.ledger_cluster()?;
     let client = watermark_client(cluster.watermark_servers()?);
-    warn_of_old_nodes(&cluster, client.servers());
     for (root, manifest) in &manifests {
         let is_replaced = |path: &&Path| args.force || !path.exists();
         manifest.lock().withhold(targets_in(root, &jobs).filter(is_replaced))?;
@@ -255,7 +250,6 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let marker = Marker {
         args,
         client: &client,
-        cluster: cluster.uuid(),
         delivery: &delivery,
         manifests,
         counts: Mutex::default(),
@@ -270,21 +264,6 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
-}
-
-/// Warns of each of `servers` whose copies would lose the terms of their original.
-fn warn_of_old_nodes(cluster: &Cluster, servers: &Servers) {
-    let used = cluster.nodes.iter().filter(|(server, _)| servers.iter().contains(server));
-    for node in used.filter_map(|(_, status)| status.own()) {
-        if node.version == VERSION_WITHOUT_TERMS {
-            output::eprint(&format!(
-                "warning: {} runs version {VERSION_WITHOUT_TERMS}, so the copies that it makes lose \
-                 the usage terms and the licence of their original. If your images have such \
-                 terms, upgrade that node, and mark them again with --force before you send them",
-                node.id
-            ));
-        }
-    }
 }
 
 /// Tells later traces where the `originals` are. The copies are good even if that fails.
@@ -377,7 +356,7 @@ impl Marker<'_> {
         if !is_stdio(path)
             && let Some(copy) = outcomes.iter().rev().find_map(CopyOutcome::record)
         {
-            self.originals.lock().extend(ListedOriginal::new(path, self.cluster, copy));
+            self.originals.lock().extend(ListedOriginal::new(path, copy));
         }
         if let Some(manifest) = self.manifests.get(&root) {
             let manifest = manifest.lock();

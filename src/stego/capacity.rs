@@ -6,9 +6,10 @@ use stegcluster_types::{Method, MethodCapacity};
 
 use super::error::{Result, StegoError};
 use super::limits::SECRET_BYTES_MAX;
+use super::method::adaptive;
 use super::method::lsb::BitsPerSample;
-use super::method::{adaptive, spread};
-use super::payload::envelope::{self, TAG_BYTES};
+use super::old_images::spread;
+use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
 use super::payload::header;
 
 /// Keyed payloads leave up to this many pixels at the top unchanged, because the salt is computed
@@ -203,6 +204,18 @@ fn scale_to(width: u32, height: u32, pixels: u64) -> (u32, u32) {
     let new_width = (f64::from(width) * factor).ceil().max(1.0) as u32;
     let new_height = pixels.div_ceil(u64::from(new_width)) as u32;
     (new_width, new_height)
+}
+
+/// Validates the body size against the image's capacity. The size is untrusted, because anyone with
+/// the key can forge the payload's header.
+pub(crate) fn body_bytes(shape: &Shape, descriptor: &PayloadDescriptor) -> Result<usize> {
+    let plan = EmbedPlan { method: descriptor.method, bits: descriptor.bits, encrypted: true };
+    let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == BitsPerSample::ONE;
+    let max = Capacity::new(shape, &plan).body_bytes_max(HEAD_BYTES);
+    if !is_allowed || u64::from(descriptor.body_bytes) > max {
+        return Err(StegoError::NoPayload);
+    }
+    Ok(descriptor.body_bytes as usize)
 }
 
 #[cfg(test)]

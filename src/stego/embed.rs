@@ -8,13 +8,14 @@ use zeroize::Zeroizing;
 
 use super::capacity::{EmbedPlan, salt_pixels};
 use super::error::StegoError;
+use super::method::adaptive;
 use super::method::lsb::{BitsPerSample, CarrierRegion, PixelLayout};
-use super::method::{adaptive, spread};
+use super::old_images::phase1::Phase1Header;
+use super::old_images::spread;
 use super::payload::compress::PackedSecret;
 use super::payload::envelope::{self, Ciphertext, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
-use super::payload::phase1::Phase1Header;
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";

@@ -1,27 +1,21 @@
 //! Extracts a payload from pixels. A keyed payload has no visible marker, so extraction tries each
 //! method in turn.
 
-use stegcluster_imaging::decode::{Image, ImageFile, RowReader, Shape, is_jpeg};
+use stegcluster_imaging::decode::{Image, ImageFile, RowReader, is_jpeg};
 use stegcluster_types::Method;
 
-use super::capacity::{Capacity, EmbedPlan};
+use super::capacity::{Capacity, EmbedPlan, body_bytes};
 use super::embed::{keyed_region, salt, salt_rows, sequential_head};
 use super::error::{Result, StegoError};
 use super::limits::ROBUST_SIDE_PIXELS_MIN;
 use super::method::lsb::{BitsPerSample, PixelLayout};
-use super::method::{adaptive, jpeg, robust, spread};
-use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
-use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
+use super::method::{adaptive, jpeg, robust};
+use super::old_images::extract::{extract_phase1, extract_spread};
+use super::payload::compress::{self, Plaintext, ReserveFn, Secret};
+use super::payload::envelope::{self, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
-use super::payload::phase1::{self, Phase1Header};
 use super::payload::warning::ExtractWarning;
-
-/// A decrypted body, with the flags for unpacking it.
-struct Plaintext {
-    packed: Vec<u8>,
-    flags: PackFlags,
-}
 
 /// Implements [`Codec::extract_from_file`](crate::Codec::extract_from_file). Tries the corrections
 /// of the passphrase only after the exact one has failed with every method.
@@ -112,24 +106,8 @@ pub(crate) fn extract(
             result => return result,
         }
     }
-    // This comes last, because 0.1.0 left such a payload in a cover when it added a keyed one.
+    // This comes last, because an old image may still have such a payload beside a newer one.
     if passphrase.is_none() { extract_phase1(reader, reserve) } else { Err(StegoError::NoPayload) }
-}
-
-/// Extracts a payload of phase1-steg-cluster: one bit in each of the first carriers.
-fn extract_phase1(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<Secret> {
-    let shape = reader.shape();
-    let mut read = |offset_bytes: usize, bytes: usize| -> Result<Vec<u8>> {
-        let end = (offset_bytes as u64 + bytes as u64) * 8;
-        if end > shape.carriers() {
-            return Err(StegoError::NoPayload);
-        }
-        let rows = reader.rows(shape.rows_for_carriers(end as usize))?;
-        Ok(PixelLayout::new(&shape).read(rows, offset_bytes * 8, BitsPerSample::ONE, bytes))
-    };
-    let header = Phase1Header::decode(&read(0, phase1::HEADER_BYTES)?);
-    let header = header.ok_or(StegoError::NoPayload)?;
-    header.unpack(read(phase1::HEADER_BYTES, header.body_bytes as usize)?, reserve)
 }
 
 /// Extracts a plain payload, which starts with a magic number in the first carriers.
@@ -172,18 +150,6 @@ fn extract_lsb(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plainte
     Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
 }
 
-fn extract_spread(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
-    let shape = reader.shape();
-    let region = keyed_region(&shape);
-    let raster = reader.rows(shape.height)?;
-    let (head, sites) = spread::read_head(raster, &region, master).ok_or(StegoError::NoPayload)?;
-    let descriptor = envelope::open_head(master, &head, Method::Spread)?;
-    let bytes = body_bytes(&shape, &descriptor)?;
-    let nonce = envelope::head_nonce(&head);
-    let body = spread::read_body(raster, &region, master, &nonce, &sites, bytes);
-    Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
-}
-
 fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plaintext> {
     let shape = reader.shape();
     let region = keyed_region(&shape);
@@ -195,16 +161,4 @@ fn extract_adaptive(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Pl
     let bytes = body_bytes(&shape, &descriptor)?;
     let body = decoder.body(master, &envelope::head_nonce(&head), bytes);
     Ok(Plaintext { packed: envelope::open_body(master, &head, body)?, flags: descriptor.flags })
-}
-
-/// Validates the body size against the image's capacity. The size is untrusted, because anyone with
-/// the key can forge the payload's header.
-fn body_bytes(shape: &Shape, descriptor: &PayloadDescriptor) -> Result<usize> {
-    let plan = EmbedPlan { method: descriptor.method, bits: descriptor.bits, encrypted: true };
-    let is_allowed = descriptor.method == Method::Lsb || descriptor.bits == BitsPerSample::ONE;
-    let max = Capacity::new(shape, &plan).body_bytes_max(HEAD_BYTES);
-    if !is_allowed || u64::from(descriptor.body_bytes) > max {
-        return Err(StegoError::NoPayload);
-    }
-    Ok(descriptor.body_bytes as usize)
 }

@@ -45,6 +45,7 @@ pub mod fuzzing;
 mod job;
 pub mod limits;
 mod method;
+mod old_images;
 mod payload;
 mod pixel_embed;
 mod precover;

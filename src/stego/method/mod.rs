@@ -6,7 +6,6 @@ pub(crate) mod jpeg;
 pub(crate) mod lsb;
 pub(crate) mod robust;
 pub(crate) mod side_info;
-pub(crate) mod spread;
 
 /// Maps any index into `0..length`. Index -1 repeats index 0.
 #[inline(always)]

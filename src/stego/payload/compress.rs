@@ -227,6 +227,12 @@ fn is_incompressible(secret: &[u8]) -> bool {
     (is_uniform || sniff_mime(secret) == "image/png") && repeats as u64 * 100 <= total
 }
 
+/// A decrypted body, with the flags for unpacking it.
+pub(crate) struct Plaintext {
+    pub packed: Vec<u8>,
+    pub flags: PackFlags,
+}
+
 #[cfg(test)]
 mod tests {
     use stegcluster_fixtures::images::noise;

@@ -16,6 +16,7 @@ use super::normalise::{self, Text};
 use super::warning::ExtractWarning;
 use crate::error::{Result, StegoError};
 use crate::limits;
+use crate::old_images::passphrases;
 
 /// OWASP's second recommendation for Argon2id (Password Storage Cheat Sheet): 19 MiB, two passes,
 /// one lane. It takes about 20 ms, and every codec thread can afford the memory.
@@ -208,7 +209,7 @@ impl Passphrase {
         } else {
             Self::verbatim(normal, kind)
         };
-        for (text, warning) in normalise::older_readings(&given, has_lines) {
+        for (text, warning) in passphrases::older_readings(&given, has_lines) {
             if passphrase.readings().all(|(known, _)| known.text != text) {
                 passphrase.older_readings.push((Self::verbatim(text, kind), warning));
             }
@@ -245,7 +246,7 @@ impl Passphrase {
     }
 
     fn hashed(key: &[u8], kind: PassphraseKind) -> Self {
-        let older = (Self::verbatim(normalise::checksum(key), kind), ExtractWarning::KeyChecksum);
+        let older = (Self::verbatim(passphrases::checksum(key), kind), ExtractWarning::KeyChecksum);
         Self {
             text: normalise::digest(key),
             kind,

@@ -8,7 +8,6 @@ pub(crate) mod envelope;
 pub(crate) mod header;
 pub(crate) mod keys;
 pub(crate) mod mime;
-mod normalise;
-pub(crate) mod phase1;
+pub(crate) mod normalise;
 mod strength;
 pub(crate) mod warning;

@@ -7,15 +7,13 @@ use stegcluster_types::Digest;
 use unicode_normalization::UnicodeNormalization as _;
 use zeroize::Zeroizing;
 
-use super::warning::ExtractWarning;
-
 /// A text that is wiped when dropped.
-pub(super) type Text = Zeroizing<String>;
+pub(crate) type Text = Zeroizing<String>;
 
-const BYTE_ORDER_MARK: char = '\u{feff}';
-/// A longer text is replaced by its digest, so that it fits into a request. This is also the
-/// longest passphrase that version 0.1.0 accepts.
-pub(super) const VERBATIM_BYTES_MAX: usize = 1024;
+pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
+/// A longer text is replaced by its digest, so that it fits into a request. Stored images
+/// depend on this value.
+pub(crate) const VERBATIM_BYTES_MAX: usize = 1024;
 /// The key of the HMAC in [`digest`].
 const DIGEST_LABEL: &[u8] = b"stegcluster/3/key file";
 
@@ -23,7 +21,7 @@ const DIGEST_LABEL: &[u8] = b"stegcluster/3/key file";
 const EXCERPT_END_CHARS: usize = 20;
 
 /// Collects `chars` in one allocation. A growing string would leave copies in memory.
-fn collect(chars: impl Iterator<Item = char> + Clone) -> Text {
+pub(crate) fn collect(chars: impl Iterator<Item = char> + Clone) -> Text {
     let mut text = Text::new(String::with_capacity(chars.clone().map(char::len_utf8).sum()));
     text.extend(chars);
     text
@@ -106,26 +104,4 @@ pub(super) fn digest(bytes: &[u8]) -> Text {
     let hmac = Hmac::<Sha256>::new_from_slice(DIGEST_LABEL);
     let hmac = hmac.expect("HMAC takes keys of any length (RFC 2104)").chain_update(bytes);
     Text::new(format!("hmac-sha256:{}", Digest(hmac.finalize().into_bytes().into())))
-}
-
-/// Returns what version 0.2.0 used in the place of [`digest`].
-pub(super) fn checksum(bytes: &[u8]) -> Text {
-    Text::new(format!("sha256:{}", Digest::sha256(bytes)))
-}
-
-/// Returns the texts that version 0.1.0 may have used for the passphrase `text`. It normalised
-/// nothing, and read only the first line of a file. The list may have duplicates.
-pub(super) fn older_readings(text: &str, has_lines: bool) -> Vec<(Text, ExtractWarning)> {
-    let mut readings = Vec::new();
-    let line = text.lines().next().filter(|line| line.len() <= VERBATIM_BYTES_MAX);
-    if let Some(line) = line {
-        let warning =
-            if has_lines { ExtractWarning::FirstLineOnly } else { ExtractWarning::NotNormalised };
-        let unmarked = line.trim_start_matches(BYTE_ORDER_MARK);
-        let forms = [collect(line.chars()), collect(unmarked.nfc()), collect(unmarked.nfd())];
-        readings.extend(forms.map(|form| (form, warning)));
-    }
-    readings.push((Text::new(text.to_owned()), ExtractWarning::NotNormalised));
-    readings.retain(|(text, _)| (1..=VERBATIM_BYTES_MAX).contains(&text.len()));
-    readings
 }

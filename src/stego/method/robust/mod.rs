@@ -287,7 +287,7 @@ pub(crate) fn extract(
     let grey = luma(&image, image.shape.alpha.then_some(Background::White));
     drop(image);
     for (reading, warning) in passphrase.readings() {
-        // Version 0.1.0 had no robust secrets, so its readings are not worth their keys.
+        // Most older readings come from before robust secrets, and are not worth their keys.
         if !matches!(warning, None | Some(ExtractWarning::KeyChecksum)) {
             continue;
         }

@@ -1,9 +1,9 @@
 //! The payload of phase1-steg-cluster, the system that this one replaces. We only read it.
 //! `docs/format.md` describes each byte.
 
-use super::compress::{self, ReserveFn, Secret};
-use super::warning::ExtractWarning;
 use crate::error::{Result, StegoError};
+use crate::payload::compress::{self, ReserveFn, Secret};
+use crate::payload::warning::ExtractWarning;
 
 /// Size of the header: magic number, body size and checksum.
 pub(crate) const HEADER_BYTES: usize = 12;

@@ -4,7 +4,7 @@
 //! Positions come from stratified sampling, with one stratum per payload bit. They therefore
 //! ascend, need no permutation table, and take time proportional to the payload.
 
-use super::lsb::CarrierRegion;
+use crate::method::lsb::CarrierRegion;
 use crate::payload::envelope::{HEAD_BYTES, Nonce};
 use crate::payload::keys::{Key, Keystream, MasterKey};
 

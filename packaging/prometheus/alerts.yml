@@ -51,7 +51,8 @@ groups:
           summary: "{{ $labels.instance }} restarted at least 3 times in 10 minutes"
           description: Its log shows why it exited. A drill also causes this.
       - alert: StegclusterDiskFilling
-        expr: stegcluster_disk_free_bytes < 2^30
+        # An empty volume of the Kubernetes manifest has a little less than 1 GiB.
+        expr: stegcluster_disk_free_bytes < 512 * 2^20
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -72,8 +73,9 @@ groups:
           summary: "The p99 fsync latency exceeds 250 ms on {{ $labels.instance }}"
           description: At half a second a leader transfers leadership. Each embed waits for the disks of a majority.
       - alert: StegclusterErrors
+        # A health check's 503 is an answer, and no failure: every follower gives it for /leaderz.
         expr: |
-          sum by (instance) (rate(stegcluster_http_requests_total{status=~"5.."}[5m]))
+          sum by (instance) (rate(stegcluster_http_requests_total{status=~"5..",route!~"healthz|readyz|leaderz"}[5m]))
             / sum by (instance) (rate(stegcluster_http_requests_total[5m])) > 0.01
         for: 5m
         labels: {severity: warning}

@@ -18,6 +18,15 @@ tests:
       - {eval_time: 5m, alertname: StegclusterSolo, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterElections, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterErrors, exp_alerts: []}
+  - name: a load balancer's checks and a new volume of 1 GiB fire no alert
+    interval: 1m
+    input_series:
+      - {series: 'stegcluster_http_requests_total{instance="n2",route="leaderz",status="503"}', values: "0+12x20"}
+      - {series: 'stegcluster_http_requests_total{instance="n2",route="metrics",status="200"}', values: "0+1x20"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "950000000x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: StegclusterErrors, exp_alerts: []}
+      - {eval_time: 15m, alertname: StegclusterDiskFilling, exp_alerts: []}
   - name: one failover fires only the node-down alert
     interval: 5s
     input_series:

@@ -87,8 +87,7 @@ pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// long. The kernel of a frozen node still acknowledges, until its buffer for that connection is
 /// full.
 pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Like [`PEER_SILENCE_MAX`], for a client's connection. Our commands also wait this long for the
-/// next bytes of a backup or an event stream.
+/// How long our commands wait for the next bytes of a backup or an event stream.
 pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
 /// of CPU time.
@@ -98,7 +97,8 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a whole upload (HTTP 408) or response that makes progress. At 1 Mbit/s, that is
 /// enough for the largest body.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_mins(20);
-/// Timeout for sending one chunk of a backup or an event stream.
+/// Timeout for sending one chunk of a backup or an event stream. It is also the kernel's limit for a
+/// client that acknowledges nothing, because the kernel counts a reader's pause as such a silence.
 pub const STREAM_CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for draining the body of a rejected request, so that the client can read the response.
 /// The connection is closed when it expires.
@@ -183,8 +183,12 @@ pub const LOG_CACHE_ENTRIES_MAX: usize = 8192;
 pub const EVENTS_MAX: usize = 1024;
 /// Number of past events retained for new subscribers.
 pub const EVENTS_HISTORY_MAX: usize = 500;
-/// Log lines that may wait for standard error. Further lines are dropped.
+/// Log lines that may wait for standard error, and for the log file. Further lines are dropped.
 pub const LOG_LINES_MAX: usize = 4096;
+/// The size at which a node begins a new log file. It keeps one earlier file.
+pub const LOG_FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// How many failed requests of one sender are logged at once. After that, one a second is.
+pub const LOGGED_FAILURES_BURST: u32 = 50;
 /// Maximum number of peer addresses whose traffic is counted.
 pub const TRAFFIC_PEERS_MAX: usize = 64;
 /// Maximum size of the token file.

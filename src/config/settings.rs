@@ -108,7 +108,8 @@ pub struct Settings {
     /// Default cover, for requests that include none [default: a built-in photo]
     #[arg(long, value_name = "FILE", help_heading = PROCESS)]
     pub cover: Option<PathBuf>,
-    /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
+    /// Time without a quorum before the node enters solo mode, or `never` [default: 5s, or 25s with
+    /// --timings wan]
     #[arg(long, value_name = "TIME", value_parser = values::solo_after, help_heading = CLUSTER)]
     pub solo_after: SoloAfter,
     /// The minimum timeouts: lan, or wan if a round trip between nodes takes over 700 ms. A node

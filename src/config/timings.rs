@@ -29,13 +29,11 @@ impl TimingPreset {
         }
     }
 
-    /// Returns the default time without a quorum before a node enters solo mode. It is longer than
-    /// any election, but short enough that an isolated node soon serves clients again.
+    /// Returns the default time without a quorum before a node enters solo mode. It is a quarter
+    /// longer than [`Timings::fallback_election_max_ms`], but short enough that an isolated node soon
+    /// serves clients again.
     pub const fn solo_after(self) -> Duration {
-        match self {
-            Self::Lan => Duration::from_secs(5),
-            Self::Wan => Duration::from_secs(20),
-        }
+        Duration::from_millis(self.timings().fallback_election_max_ms() * 5 / 4)
     }
 }
 
@@ -47,7 +45,7 @@ pub struct Timings {
     pub heartbeat_interval_ms: u64,
     /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
     pub election_timeout_min_ms: u64,
-    /// Upper bound of Raft's randomized election timeout.
+    /// Upper bound of Raft's randomized election timeout, and the length of a leader's lease.
     pub election_timeout_max_ms: u64,
     /// Interval of the leader's keepalives, and of a follower's probes when keepalives stop.
     pub probe_interval_ms: u64,
@@ -119,6 +117,12 @@ impl Timings {
         fsync_exit_ms: 20_000,
     };
 
+    /// Returns the longest time until Raft's own timer starts an election, in milliseconds. openraft
+    /// first waits for the end of the leader's lease, and only then for the election timeout.
+    pub const fn fallback_election_max_ms(&self) -> u64 {
+        2 * self.election_timeout_max_ms
+    }
+
     /// Returns how long a voter may delay its response to a suspicion poll while it probes the
     /// leader, in milliseconds.
     pub const fn evidence_wait_ms(&self) -> u64 {
@@ -135,6 +139,13 @@ impl Default for Timings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn solo_mode_waits_for_the_lease_and_the_election_timeout() {
+        for (preset, seconds) in [(TimingPreset::Lan, 5), (TimingPreset::Wan, 25)] {
+            assert_eq!(preset.solo_after(), Duration::from_secs(seconds));
+        }
+    }
 
     #[test]
     fn presets_leave_time_for_their_elections() {

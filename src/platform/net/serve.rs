@@ -311,7 +311,7 @@ impl Port {
 
     fn silence_max(&self) -> Duration {
         match self.security {
-            PortSecurity::Clients(_) => limits::CLIENT_SILENCE_MAX,
+            PortSecurity::Clients(_) => limits::STREAM_CHUNK_TIMEOUT,
             PortSecurity::Peers(..) => limits::PEER_SILENCE_MAX,
         }
     }
@@ -464,6 +464,32 @@ async fn accept(listener: &TcpListener, class: TrafficClass) -> std::io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn kernel_lets_a_reader_pause_as_long_as_a_stream_does() {
+        let port = Port {
+            security: PortSecurity::Clients(None),
+            limits: ServeLimits {
+                connections_max: 1,
+                buffer_bytes: limits::CLIENT_BUFFER_BYTES,
+                idle_max: Duration::ZERO,
+                linger: Duration::ZERO,
+                drain_max: Duration::ZERO,
+                visitor_runtime: None,
+            },
+            stop: CancellationToken::new(),
+            closing: CancellationToken::new(),
+            failed_handshakes: RejectionLog::default(),
+            rejections: Semaphore::new(0),
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, client) = listener.accept().await.unwrap();
+        let socket = socket2::SockRef::from(&stream).try_clone().unwrap();
+        let _established = port.handshake(stream, client).await.unwrap();
+        assert!(socket.tcp_user_timeout().unwrap() >= Some(limits::STREAM_CHUNK_TIMEOUT));
+    }
 
     #[tokio::test]
     async fn write_guard_lasts_until_the_response_is_read_or_its_client_leaves() {

@@ -217,7 +217,11 @@ impl RocksStore {
         create: bool,
         mode: DBRecoveryMode,
     ) -> (Options, [ColumnFamilyDescriptor; Column::ALL.len()]) {
-        let mut options = Options::default();
+        // btrfs never releases the space that RocksDB preallocates for a file. The binding has no
+        // setter for this option.
+        let mut options = Options::default()
+            .get_options_from_string("allow_fallocate=false")
+            .expect("RocksDB knows this option");
         options.create_if_missing(create);
         options.create_missing_column_families(create);
         options.set_wal_recovery_mode(mode);

@@ -540,3 +540,18 @@ fn idle_store_is_compacted_although_its_log_has_only_an_empty_batch() {
         assert!(store.compact().unwrap());
     }
 }
+
+#[test]
+fn small_store_reserves_no_space_beyond_its_files() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    let store = RocksStore::open(&path).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Column::Log, *b"a", *b"1");
+    store.write(batch, WriteDurability::Synced).unwrap();
+    let files = fs::read_dir(&path).unwrap().map(|file| file.unwrap().metadata().unwrap());
+    let reserved_bytes: u64 = files.map(|file| file.blocks() * 512).sum();
+    assert!(reserved_bytes < 1024 * 1024, "{reserved_bytes}");
+}

@@ -290,6 +290,11 @@ pub struct NodeStatus {
     pub mem_pct: f64,
     /// Client requests per second, averaged over the last minute.
     pub qps_1m: f64,
+    /// Client requests per second, averaged over the last five seconds. Null if the node does not
+    /// report it.
+    #[serde(default)]
+    #[schema(required)]
+    pub qps_5s: Option<f64>,
     /// 95th percentile of the duration of client requests in the last minute, in milliseconds.
     pub p95_ms: f64,
     /// Seconds since the node started.

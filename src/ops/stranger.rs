@@ -76,6 +76,7 @@ fn node_without_text(node: NodeStatus) -> NodeStatus {
         cpu_pct: node.cpu_pct,
         mem_pct: node.mem_pct,
         qps_1m: node.qps_1m,
+        qps_5s: node.qps_5s,
         p95_ms: node.p95_ms,
         uptime_s: node.uptime_s,
         time_ms: node.time_ms,

@@ -255,6 +255,8 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
     let args = [&args[..], &[path.to_str().unwrap()]].concat();
     let text = usage_error(&args, &[]);
     let start = format!("stegcluster: cannot listen on {address}");
+    let holder = format!("by process {} (", std::process::id());
+    assert_eq!(text.contains(&holder), cfg!(target_os = "linux"), "{text}");
     for part in [&start, "Address already in use", "--listen"] {
         assert!(text.contains(part), "{text}");
     }

@@ -140,7 +140,7 @@ fn row(node: &NodeStatus, absence: Option<Absence>, is_current: bool) -> Row {
         number(node.commit.to_string()),
         number(node.lag.to_string()),
         number(format_ms(node.fsync_p99_ms)),
-        number(format!("{:.1}", node.qps_1m)),
+        number(format!("{:.1}", node.qps_5s.unwrap_or(node.qps_1m))),
     ]
 }
 

@@ -14,6 +14,7 @@ pub mod handshake;
 pub mod lookup;
 mod noise;
 pub mod own_address;
+mod port_holder;
 pub mod rejections;
 mod revocable;
 pub mod serve;
@@ -31,6 +32,8 @@ pub use tokio::net::{TcpListener, TcpStream};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+use port_holder::PortHolder;
 
 /// File descriptors that are reserved for uses other than connections, mostly the database.
 #[cfg(not(feature = "simulation"))]
@@ -51,7 +54,7 @@ const FIRST_KEEPALIVE_PERCENT: u32 = 60;
 /// # Errors
 /// The address is in use, or does not belong to this machine.
 pub async fn listen(addr: SocketAddr, role: &'static str) -> Result<TcpListener, ListenError> {
-    bind(addr).await.map_err(|error| ListenError { role, addr, error })
+    bind(addr).await.map_err(|error| ListenError::new(role, addr, &error))
 }
 
 /// Binds `addr` without listening. Until [`ReservedPort::listen`] is called, connections are
@@ -64,7 +67,7 @@ pub async fn reserve(addr: SocketAddr, role: &'static str) -> Result<ReservedPor
         Some(socket) => Ok(socket),
         None => bind_only(addr).await,
     };
-    let socket = socket.map_err(|error| ListenError { role, addr, error })?;
+    let socket = socket.map_err(|error| ListenError::new(role, addr, &error))?;
     Ok(ReservedPort { socket, role, addr })
 }
 
@@ -82,24 +85,44 @@ impl ReservedPort {
     /// Another process has reserved the same address and already listens there.
     pub fn listen(self) -> Result<TcpListener, ListenError> {
         let Self { socket, role, addr } = self;
-        listen_on(socket).map_err(|error| ListenError { role, addr, error })
+        listen_on(socket).map_err(|error| ListenError::new(role, addr, &error))
     }
+}
+
+/// Checks that this process could listen on `addr` now. Blocks.
+pub fn check_port(addr: SocketAddr, role: &'static str) -> Result<(), ListenError> {
+    std::net::TcpListener::bind(addr)
+        .map(drop)
+        .map_err(|error| ListenError::new(role, addr, &error))
 }
 
 /// Why a port could not be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {addr} ({role}): {}", hint(error))]
+#[error("cannot listen on {addr} ({role}): {hint}")]
 pub struct ListenError {
     role: &'static str,
     addr: SocketAddr,
-    error: io::Error,
+    kind: io::ErrorKind,
+    hint: String,
 }
 
-fn hint(error: &io::Error) -> String {
+impl ListenError {
+    fn new(role: &'static str, addr: SocketAddr, error: &io::Error) -> Self {
+        Self { role, addr, kind: error.kind(), hint: hint(addr, error) }
+    }
+
+    /// Returns true if another process has the port.
+    pub fn is_in_use(&self) -> bool {
+        self.kind == io::ErrorKind::AddrInUse
+    }
+}
+
+fn hint(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
+            let holder = if crate::IS_SIMULATED { PortHolder::Unknown } else { PortHolder::of(addr) };
             // Do not advise to stop the process: it may be a node with the last copy of its files.
-            "Address already in use by another process, perhaps a node that runs already; choose another port with --listen or --raft-listen".into()
+            format!("Address already in use by {holder}; choose another port with --listen or --raft-listen")
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

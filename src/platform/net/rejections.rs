@@ -1,25 +1,14 @@
 //! Throttles the logging of rejected connections, so that attackers cannot flood the log.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::clock::{self, Instant};
-
-/// Shortest time between two log lines.
-const LOG_INTERVAL: Duration = Duration::from_secs(1);
+use crate::observe::throttle::Throttle;
 
 /// Logs at most one rejection per second, and counts the rest.
 #[derive(Debug, Default)]
-pub struct RejectionLog(Mutex<ThrottleState>);
-
-#[derive(Debug, Default)]
-struct ThrottleState {
-    logged_at: Option<Instant>,
-    /// Rejected connections since the last log line.
-    suppressed: u64,
-}
+pub struct RejectionLog(Mutex<Throttle>);
 
 impl RejectionLog {
     /// Logs that the Raft port rejected `peer`, at most once per second.
@@ -34,12 +23,6 @@ impl RejectionLog {
 
     /// Counts a rejection. If a log line is due, returns the number suppressed since the last line.
     pub fn count(&self) -> Option<u64> {
-        let mut state = self.0.lock();
-        if state.logged_at.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
-            state.suppressed += 1;
-            return None;
-        }
-        state.logged_at = Some(clock::now());
-        Some(std::mem::take(&mut state.suppressed))
+        self.0.lock().admit(1)
     }
 }

@@ -3,4 +3,5 @@
 pub mod activity;
 pub mod log;
 pub mod log_queue;
+pub mod throttle;
 pub mod warnings;

@@ -16,6 +16,7 @@ use stegcluster_platform::net::conn_limit::ConnLimitError;
 use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 
+use super::failure_log::Failure;
 use super::reply::{self, Response};
 use crate::scheduler::SchedulerError;
 use crate::service::admin::AdminError;
@@ -330,9 +331,6 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
 /// this node's status.
 pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
     let (status, code) = classify(error);
-    if status == StatusCode::INTERNAL_SERVER_ERROR {
-        tracing::error!(cause = %error, "a request failed");
-    }
     let mut problem = Problem::new(code, error.to_string());
     if let HttpError::Service(ServiceError::Submit(cause)) = error {
         problem.error = explain(cause, cluster);
@@ -374,6 +372,8 @@ pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
         _ => {}
     }
     let mut response = reply::json(status, &problem);
+    let internal_cause = (status == StatusCode::INTERNAL_SERVER_ERROR).then(|| error.to_string());
+    response.extensions_mut().insert(Failure { code, internal_cause });
     if let Some((name, value)) = header {
         reply::header(&mut response, name, value);
     }

@@ -8,7 +8,7 @@ use std::future::ready;
 
 use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
-use stegcluster_api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
+use stegcluster_api::codec::{DURABILITY, TEST_RUN};
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::Durability;
@@ -21,7 +21,7 @@ use super::body::Upload;
 use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::Fields;
-use super::{ClientService, HttpResult};
+use super::{ClientService, HttpResult, request_id};
 use crate::scheduler::Requester;
 use crate::service::Service;
 
@@ -37,8 +37,10 @@ const FORM_OVERHEAD_BYTES: u64 = 64 * 1024;
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub struct WriteOptions {
-    /// The record's id, chosen by the client. Requests with the same id and input give one record.
-    #[param(rename = "Idempotency-Key", nullable = false)]
+    /// Any printable ASCII, with or without quotes around it. Requests with the same key and input
+    /// give one record. The key is the record's id. If it has a space, a slash, a backslash or a quote,
+    /// or more than 128 characters, the id is its SHA-256 hash.
+    #[param(rename = "Idempotency-Key", value_type = Option<String>, nullable = false, min_length = 1)]
     pub id: Option<RecordId>,
     /// With `quorum`, a node rejects an embed instead of making it without a record: with 503 in
     /// solo mode, and with 429 if the client has no token and has reached its limit.
@@ -116,11 +118,9 @@ pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
 /// Extracts [`WriteOptions`]. Rejects invalid headers with 400.
 pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
     let parse = |headers: HeaderMap, by| {
-        let id_in =
-            |name: &str| headers.get(name).map(|id| id.to_str().unwrap_or_default().parse());
-        let id =
-            id_in(IDEMPOTENCY_KEY).transpose().map_err(HttpError::invalid("Idempotency-Key"))?;
-        let test_run = id_in(TEST_RUN).transpose().map_err(HttpError::invalid("X-Test-Run"))?;
+        let id = request_id::record_id(&headers)?;
+        let test_run = headers.get(TEST_RUN).map(|run| run.to_str().unwrap_or_default().parse());
+        let test_run = test_run.transpose().map_err(HttpError::invalid("X-Test-Run"))?;
         let min_durability = match headers.get(DURABILITY).map(HeaderValue::as_bytes) {
             None | Some(b"none" | b"local") => Durability::None,
             Some(b"quorum") => Durability::Quorum,

@@ -12,6 +12,7 @@ mod cluster;
 pub(crate) mod dashboard;
 pub(crate) mod error;
 mod events;
+mod failure_log;
 mod filters;
 mod forms;
 pub mod fuzzing;
@@ -25,6 +26,7 @@ mod program;
 mod recipients;
 mod records;
 mod reply;
+mod request_id;
 mod routes;
 mod test_runs;
 
@@ -34,10 +36,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use auth::Credential;
 pub use auth::Exposure;
 use body::Upload;
 use bytes::Bytes;
 use error::HttpError;
+use failure_log::{FailureLog, RequestLabel, RouteLabel};
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Request, Uri};
@@ -91,6 +95,7 @@ struct ServerState {
     /// Counts the open streams of each client.
     streams: ConnLimiter,
     attempts: attempts::Attempts,
+    failures: FailureLog,
 }
 
 type HttpResult<T = Response> = Result<T, HttpError>;
@@ -107,8 +112,9 @@ impl ServerState {
         if let Err(HttpError::Service(error)) = &result {
             self.service.count_rejected(error);
         }
-        let response =
+        let mut response =
             result.unwrap_or_else(|error| error::respond(&error, &self.service.status()));
+        response.extensions_mut().insert(RouteLabel(route));
         let elapsed = started.elapsed();
         metrics.http_request_seconds.with_label_values(&[route]).observe(elapsed.as_secs_f64());
         let status = response.status();
@@ -164,10 +170,13 @@ impl ClientService {
             head.uri = current;
         }
         let upload = Upload::new(&head.headers, body);
+        let credential = Credential::of(&self, &head);
+        let label = RequestLabel::new(&head.headers, &credential, self.client.ip());
         let mut response = match too_long {
             Some(error) => error::respond(&error, &Default::default()),
-            None => self.dispatch(head, upload.clone()).await,
+            None => self.dispatch(head, credential, upload.clone()).await,
         };
+        self.context.failures.report(label, &mut response);
         let headers = response.headers_mut();
         // Stop browsers from sniffing extracted data as HTML or script.
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -178,7 +187,7 @@ impl ClientService {
     }
 
     /// Checks the request's origin and token, runs its route, and adds the CORS headers.
-    async fn dispatch(&self, head: Parts, upload: Upload) -> Response {
+    async fn dispatch(&self, head: Parts, credential: Credential, upload: Upload) -> Response {
         let _in_progress = InFlightGuard::new(&self.context.service);
         let _attempt = self.context.attempts.enter(&head.headers);
         let reject = |error| self.context.finish(NO_ROUTE, Err(error), clock::now());
@@ -190,15 +199,14 @@ impl ClientService {
         let mut response = if from_page && let Some(preflight) = origin::preflight(&head) {
             preflight
         } else {
-            self.route(head, upload).await.unwrap_or_else(reject)
+            self.route(head, credential, upload).await.unwrap_or_else(reject)
         };
         origin::add_cors_headers(&mut response, &origin);
         response
     }
 
     /// Authorizes the request and runs its route.
-    async fn route(&self, mut head: Parts, upload: Upload) -> HttpResult {
-        let credential = auth::Credential::of(self, &head);
+    async fn route(&self, mut head: Parts, credential: Credential, upload: Upload) -> HttpResult {
         let token = auth::authorize(&self.context, &head, &credential)?;
         let clearance = auth::clearance(&self.context, &credential);
         let requester = auth::requester(self, &head);
@@ -248,8 +256,15 @@ pub fn make_service(
     exposure: Exposure,
 ) -> impl Fn(ConnInfo) -> ClientService {
     let streams = ConnLimiter::new(limits::STREAMS_MAX);
-    let state =
-        ServerState { service, pause, access, exposure, streams, attempts: Default::default() };
+    let state = ServerState {
+        service,
+        pause,
+        access,
+        exposure,
+        streams,
+        attempts: Default::default(),
+        failures: FailureLog::default(),
+    };
     let context = Arc::new(state);
     move |ConnInfo { addr, local, disconnect, .. }| ClientService {
         context: context.clone(),

@@ -577,7 +577,8 @@ async fn headers_of_a_commit_are_checked() {
     let client = (Ipv4Addr::LOCALHOST, 9).into();
     for (name, value, expected) in [
         ("idempotency-key", "my-id", StatusCode::OK),
-        ("idempotency-key", "my/id", StatusCode::BAD_REQUEST),
+        ("idempotency-key", "\"my/id\"", StatusCode::OK),
+        ("idempotency-key", "", StatusCode::BAD_REQUEST),
         ("x-test-run", "", StatusCode::BAD_REQUEST),
         ("x-durability", "quorum", StatusCode::OK),
         ("x-durability", "local", StatusCode::OK),
@@ -1053,7 +1054,7 @@ async fn form_errors_name_the_field() {
         fixture.request("POST", "/api/v1/embed", &[("content-type", "text/plain")], b"x").await;
     assert_eq!(no_form.problem().0, 400);
     assert_eq!(fixture.request("POST", "/api/v1/embed", &[], b"x").await.problem().0, 400);
-    for header in [("idempotency-key", "a b"), ("x-durability", "maybe")] {
+    for header in [("idempotency-key", "\"\""), ("x-durability", "maybe")] {
         let problem = fixture.form("/api/v1/embed", &[header], &[file]).await.problem();
         assert_eq!(problem.0, 400, "{}", problem.2);
     }

@@ -15,6 +15,8 @@ use super::{Clearance, Service};
 
 /// Length of the sliding window.
 const WINDOW_S: u64 = 60;
+/// The seconds that the current rate covers.
+const RECENT_S: u64 = 5;
 /// Upper bound of the histogram. Longer latencies are clamped.
 const LATENCY_US_MAX: u64 = 67_000_000;
 
@@ -45,7 +47,12 @@ impl RequestStats {
 
     /// Returns the requests per second over the last minute, or over the uptime if that is shorter.
     pub fn qps_1m(&self) -> f64 {
-        self.window.lock().qps(clock::now())
+        self.window.lock().qps(clock::now(), WINDOW_S)
+    }
+
+    /// Like [`Self::qps_1m`], over the last five seconds.
+    pub fn qps_5s(&self) -> f64 {
+        self.window.lock().qps(clock::now(), RECENT_S)
     }
 
     /// Returns the 95th percentile of the last minute's latencies in milliseconds, or 0 without
@@ -79,11 +86,13 @@ impl SlidingWindow {
         }
     }
 
-    fn qps(&mut self, now: Instant) -> f64 {
-        self.advance(now);
-        let requests: u64 = self.seconds.iter().map(|(_, latencies)| latencies.len()).sum();
-        let span_s = (now - self.started).as_secs_f64().clamp(1.0, WINDOW_S as f64);
-        requests as f64 / span_s
+    /// Returns the rate over the last `span_s` seconds, of which the newest has only begun.
+    fn qps(&mut self, now: Instant, span_s: u64) -> f64 {
+        let first = (self.advance(now) + 1).saturating_sub(span_s);
+        let covered = self.seconds.iter().filter(|(second, _)| *second >= first);
+        let requests: u64 = covered.map(|(_, latencies)| latencies.len()).sum();
+        let covered_s = (now - self.started).as_secs_f64() - first as f64;
+        requests as f64 / covered_s.max(1.0)
     }
 
     fn p95_ms(&mut self, now: Instant) -> f64 {
@@ -142,7 +151,7 @@ mod tests {
         let start = clock::now();
         let at = |second: u64| start + Duration::from_secs(second);
         let mut window = SlidingWindow::new(start);
-        assert_eq!((window.qps(start), window.p95_ms(start)), (0.0, 0.0));
+        assert_eq!((window.qps(start, WINDOW_S), window.p95_ms(start)), (0.0, 0.0));
         for _ in 0..10 {
             window.record(start, Duration::from_secs(2));
         }
@@ -151,11 +160,26 @@ mod tests {
         }
         let p95_ms = window.p95_ms(at(59));
         assert!((p95_ms - 96.0).abs() < 8.0, "p95 was {p95_ms}");
-        assert!((window.qps(at(59)) - 1010.0 / 59.0).abs() < 0.1);
-        assert!((window.qps(at(90)) - 1000.0 / 60.0).abs() < 0.1, "the first ten are too old");
-        assert_eq!((window.qps(at(119)), window.p95_ms(at(119))), (0.0, 0.0));
+        assert!((window.qps(at(59), WINDOW_S) - 1010.0 / 59.0).abs() < 0.1);
+        assert!(
+            (window.qps(at(90), WINDOW_S) - 1000.0 / 59.0).abs() < 0.1,
+            "the first ten are too old"
+        );
+        assert_eq!((window.qps(at(119), WINDOW_S), window.p95_ms(at(119))), (0.0, 0.0));
         window.record(at(120), Duration::from_millis(1));
         assert!(window.p95_ms(at(120)) < 2.0);
+    }
+
+    #[test]
+    fn current_rate_follows_a_load_within_seconds() {
+        let start = clock::now();
+        let at = |ms: u64| start + Duration::from_millis(ms);
+        let mut window = SlidingWindow::new(start);
+        for ms in (100_000..106_500).step_by(20) {
+            window.record(at(ms), Duration::from_millis(1));
+        }
+        assert_eq!(window.qps(at(106_500), RECENT_S), 50.0);
+        assert_eq!(window.qps(at(111_000), RECENT_S), 0.0);
     }
 
     #[test]

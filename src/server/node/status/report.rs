@@ -127,6 +127,7 @@ impl StatusPublisher {
         let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
         (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
         own.qps_1m = self.stats.qps_1m();
+        own.qps_5s = Some(self.stats.qps_5s());
         own.p95_ms = self.stats.p95_ms();
         own.uptime_s = self.started.elapsed().as_secs_f64();
         own.version = env!("CARGO_PKG_VERSION").to_owned();

@@ -27,6 +27,8 @@ const REMEMBERED_MAX: usize = 256;
 /// In the state directory, this has a symbolic link to each directory that `start-over` has set
 /// aside.
 const SET_ASIDE_DIR: &str = "set-aside";
+/// In the state directory, this has the log files of the nodes.
+const LOGS_DIR: &str = "logs";
 
 /// Where this user's files are. A path is `None` if the environment has no home directory.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +73,11 @@ impl UserDirs {
 
     fn nodes_parent(&self) -> &Path {
         self.nodes.as_deref().unwrap_or(Path::new(UNKNOWN_PARENT))
+    }
+
+    /// Returns the log file of the node `id`.
+    pub fn log_file(&self, id: &NodeName) -> Option<PathBuf> {
+        Some(self.state.as_ref()?.join(LOGS_DIR).join(format!("{id}.log")))
     }
 
     /// Remembers that `start-over` has set `dir` aside. Blocks on the disk.

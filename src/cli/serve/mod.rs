@@ -144,7 +144,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let colour = console::colors_enabled_stderr();
     let additions = log_additions(&resolved.values);
     let filter = LogFilter { setting: &config.settings.log_filter, additions: &additions };
-    log::init(config.settings.log_format, filter, colour).map_err(anyhow::Error::msg)?;
+    log::init(config.settings.log_format, filter, [log::LogOutput::Stderr { colour }])
+        .map_err(anyhow::Error::msg)?;
     match ProcessRole::of(args, &config.settings) {
         ProcessRole::Supervisor => {
             log::release();

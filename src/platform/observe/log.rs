@@ -1,6 +1,6 @@
-//! Sets up text or JSON logging to standard error. See [`init`].
+//! Sets up text or JSON logging to standard error and to a file. See [`init`].
 //!
-//! All lines pass a [`LogQueue`], so logging never blocks. A process that logs must not write to
+//! Each output has a [`LogQueue`] of its own, so logging never blocks. A process that logs must not write to
 //! standard error in any other way, and must call [`flush`] before it exits.
 //!
 //! Fields that many log lines share have fixed names: `node peer leader term index record attempt
@@ -9,20 +9,45 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
 use std::panic::PanicHookInfo;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 
+use stegcluster_api::limits::LOG_FILE_BYTES_MAX;
 use tracing::{Level, Metadata, Subscriber};
-use tracing_subscriber::Layer;
-use tracing_subscriber::filter::{FilterExt as _, Targets};
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, Registry};
 
+use super::log_file::{self, LogFile};
 use super::log_queue::LogQueue;
 
 /// The queue in front of standard error. [`init`] creates it.
 static STDERR: OnceLock<Arc<LogQueue>> = OnceLock::new();
+/// The log file, and the queue in front of it.
+static FILE: OnceLock<(PathBuf, Arc<LogQueue>)> = OnceLock::new();
+
+/// An event with this `name:` stays out of the file.
+pub const STDERR_ONLY: &str = "only for standard error";
+/// An event with this `name:` goes only to the file, and only if the lines have been released.
+pub const FILE_ONLY: &str = "only for the file";
+
+/// The targets of our own events begin with one of these.
+const OWN_TARGETS: [&str; 2] = ["stegcluster", "messages"];
+
+/// A place to which the log goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogOutput {
+    /// Standard error.
+    Stderr {
+        /// True if the text has colour codes.
+        colour: bool,
+    },
+    /// A file of bounded size.
+    File(PathBuf),
+}
 
 /// How log lines are written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -98,13 +123,67 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 ///
 /// Lines of the levels INFO and WARN are held back until [`release`]. So a start that is refused
 /// prints only its reason, and no warning that has nothing to do with it.
-pub fn init(format: LogFormat, filter: LogFilter<'_>, colour: bool) -> Result<(), String> {
-    let queue = STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr())));
-    queue.hold();
-    let subscriber = subscriber(format, filter, colour, Arc::clone(queue))?;
-    subscriber.try_init().map_err(|error| error.to_string())?;
-    std::panic::set_hook(Box::new(|panic| report_panic(queue, panic)));
+pub fn init(
+    format: LogFormat,
+    filter: LogFilter<'_>,
+    outputs: impl IntoIterator<Item = LogOutput>,
+) -> Result<(), String> {
+    let mut layers = Vec::new();
+    for output in outputs {
+        layers.push(match output {
+            LogOutput::Stderr { colour } => {
+                let queue =
+                    Arc::clone(STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr()))));
+                layer(QueueWriter { queue, format, colour }, filter, is_for_stderr)?
+            }
+            LogOutput::File(path) => {
+                let file = LogFile { path: path.clone(), bytes_max: LOG_FILE_BYTES_MAX };
+                let queue =
+                    Arc::clone(&FILE.get_or_init(|| (path, Arc::new(LogQueue::new(file)))).1);
+                layer(QueueWriter { queue, format, colour: false }, filter, is_for_file)?
+            }
+        });
+    }
+    queues().for_each(LogQueue::hold);
+    tracing_subscriber::registry().with(layers).try_init().map_err(|error| error.to_string())?;
+    std::panic::set_hook(Box::new(report_panic));
     Ok(())
+}
+
+fn is_for_stderr(event: &Metadata<'_>) -> bool {
+    event.name() != FILE_ONLY
+}
+
+/// The file gets only the errors of libraries, because their other lines may quote a request or a
+/// record.
+fn is_for_file(event: &Metadata<'_>) -> bool {
+    let is_own = OWN_TARGETS.iter().any(|target| event.target().starts_with(target));
+    event.name() != STDERR_ONLY && (is_own || *event.level() == Level::ERROR)
+}
+
+/// Returns the path of the log file, if this process has one.
+pub fn file() -> Option<&'static Path> {
+    FILE.get().map(|(path, _)| path.as_path())
+}
+
+/// Logs where the log file is, or why it cannot be written. Blocks on the disk.
+pub fn report_file() {
+    let Some(file) = file() else { return };
+    match log_file::open(file) {
+        Ok(_) => tracing::info!("this log is also in {}", file.display()),
+        Err(cause) => tracing::warn!(
+            machine_lacks = "a writable state directory", %cause,
+            "cannot write the log to {}; XDG_STATE_HOME names another place", file.display()
+        ),
+    }
+}
+
+fn file_queue() -> Option<&'static LogQueue> {
+    FILE.get().map(|(_, queue)| queue.as_ref())
+}
+
+fn queues() -> impl Iterator<Item = &'static LogQueue> {
+    file_queue().into_iter().chain(stderr_queue())
 }
 
 /// Returns the queue in front of standard error, or `None` if this process does not log.
@@ -115,20 +194,16 @@ pub fn stderr_queue() -> Option<&'static LogQueue> {
 /// Writes the lines that were held back since [`init`], and all later ones. Call this once the
 /// settings have proved usable: before any long wait, and before any change to the node's data.
 pub fn release() {
-    if let Some(queue) = stderr_queue() {
-        queue.release();
-    }
+    queues().for_each(LogQueue::release);
 }
 
-/// Waits until the queued lines are written, or briefly if standard error is blocked.
+/// Waits until the queued lines are written, or briefly if an output is blocked.
 pub fn flush() {
-    if let Some(queue) = stderr_queue() {
-        queue.flush();
-    }
+    queues().for_each(LogQueue::flush);
 }
 
 /// Replaces the default panic hook, which would block on standard error. Ignores the log filter.
-fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
+fn report_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("unnamed");
     let mut text = escape_controls(&format!("thread '{name}' {panic}\n"), "\n", false);
@@ -136,29 +211,47 @@ fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
     if backtrace.status() == BacktraceStatus::Captured {
         text += &backtrace.to_string();
     }
-    queue.release();
-    queue.push(text.as_bytes());
+    release();
+    if let Some(queue) = stderr_queue() {
+        queue.push(text.as_bytes());
+    }
+    if let (Some(queue), Some(place)) = (file_queue(), panic.location()) {
+        // The panic's message may quote a name.
+        queue.push(format!("thread '{name}' panicked at {place}\n").as_bytes());
+    }
     // The process ends with its main thread.
     if name == "main" {
-        queue.flush();
+        flush();
     }
 }
 
-/// Returns the subscriber that [`init`] installs, but with any `queue`.
+/// Returns a subscriber that writes to `queue` what [`init`] writes to standard error.
 pub fn subscriber(
     format: LogFormat,
     filter: LogFilter<'_>,
     colour: bool,
     queue: Arc<LogQueue>,
 ) -> Result<impl Subscriber + Send + Sync + use<>, String> {
-    let writer = QueueWriter { queue, format, colour };
+    let layer = layer(QueueWriter { queue, format, colour }, filter, is_for_stderr)?;
+    Ok(tracing_subscriber::registry().with(layer))
+}
+
+/// Returns a layer that gives `writer` the events which pass both `filter` and `is_wanted`.
+fn layer(
+    writer: QueueWriter,
+    filter: LogFilter<'_>,
+    is_wanted: fn(&Metadata<'_>) -> bool,
+) -> Result<Box<dyn Layer<Registry> + Send + Sync>, String> {
+    let QueueWriter { format, colour, .. } = writer;
     let (setting, additions) = filter.parse()?;
     let layer = fmt::layer().with_target(false).with_writer(writer);
     let layer = match format {
         LogFormat::Text => layer.with_ansi(colour).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
     };
-    Ok(tracing_subscriber::registry().with(layer.with_filter(setting.or(additions))))
+    // Without a hint, this filter would hide that of the others.
+    let is_wanted = filter_fn(is_wanted).with_max_level_hint(LevelFilter::TRACE);
+    Ok(layer.with_filter(setting.or(additions).and(is_wanted)).boxed())
 }
 
 /// Queues each write as one line.
@@ -177,7 +270,7 @@ impl<'a> MakeWriter<'a> for QueueWriter {
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
         // An error must never be lost, and whoever turns on DEBUG wants to see every line.
-        if ![Level::INFO, Level::WARN].contains(event.level()) {
+        if ![Level::INFO, Level::WARN].contains(event.level()) && event.name() != FILE_ONLY {
             self.queue.release();
         }
         self
@@ -254,6 +347,24 @@ mod tests {
         let last_words: Vec<_> =
             lines.map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
         assert_eq!(last_words, ["reason", "held", "error", "later"]);
+    }
+
+    #[test]
+    fn file_gets_no_line_that_may_have_a_secret_or_a_name() {
+        let (reader, writer) = io::pipe().unwrap();
+        let queue = Arc::new(LogQueue::new(writer));
+        let writer =
+            QueueWriter { queue: Arc::clone(&queue), format: LogFormat::Text, colour: false };
+        let filter = LogFilter { setting: "trace,openraft=trace", additions: "" };
+        let subscriber = Registry::default().with(layer(writer, filter, is_for_file).unwrap());
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::info!(name: STDERR_ONLY, "token");
+            tracing::debug!(target: "openraft::core", "record");
+            tracing::error!(target: "openraft::core", "error");
+            tracing::debug!("own");
+        });
+        let lines = io::BufReader::new(reader).lines().take(2).map(Result::unwrap);
+        assert!(lines.zip(["error", "own"]).all(|(line, end)| line.ends_with(end)));
     }
 
     #[test]

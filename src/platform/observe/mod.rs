@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod log;
+mod log_file;
 pub mod log_queue;
 pub mod throttle;
 pub mod warnings;

@@ -67,6 +67,9 @@ _stegcluster() {
             stegcluster,status)
                 cmd="stegcluster__subcmd__status"
                 ;;
+            stegcluster,stop)
+                cmd="stegcluster__subcmd__stop"
+                ;;
             stegcluster,trace)
                 cmd="stegcluster__subcmd__trace"
                 ;;
@@ -113,7 +116,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup"
+            opts="-h -V --help --version serve stop status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -183,7 +186,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__backup__subcmd__restore)
-            opts="-h --servers --config --token-file --ca --cluster-secret-file --partial --json --help"
+            opts="-h --servers --config --token-file --ca --cluster-secret-file --partial --init --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -603,7 +606,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__mark)
-            opts="-o -r -f -h --servers --config --token-file --ca --for --for-file --title --out --recursive --format --background --metadata --force --json --help"
+            opts="-o -r -f -h --servers --config --token-file --ca --for --for-file --title --out --recursive --format --background --metadata --force --init --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1001,7 +1004,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --local --config --set --print-config --supervised --exit-with-parent --unannounced --temporary --id --listen --raft-listen --peers --init --join --invitation --data-dir --cover --solo-after --timings --supervise --open --tokens --tls-dir --cluster-secret-file --allow-less-protection --memory-mib --log-format --log --help"
+            opts="-h --local --restart --config --set --print-config --supervised --exit-with-parent --unannounced --temporary --id --listen --raft-listen --peers --init --join --invitation --data-dir --cover --solo-after --timings --supervise --open --tokens --tls-dir --cluster-secret-file --allow-less-protection --memory-mib --log-format --log --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1136,6 +1139,24 @@ _stegcluster() {
                     return 0
                     ;;
                 --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__stop)
+            opts="-h --data-dir --accept-loss --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -27,6 +27,7 @@ end
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s V -l version -d 'Print version'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "serve" -d 'Run a node'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "stop" -d 'Stop the node on this machine'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the leader, each node\'s state, and what is wrong'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
@@ -56,7 +57,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invitation -d 'The invitation that `stegcluster members invite` printed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s, or 25s with --timings wan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'The minimum timeouts: lan, or wan if a round trip between nodes takes over 700 ms. A node raises its timeouts by itself on a slow network [default: lan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require clients to send one of the tokens in this file' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Serve HTTPS to clients, with your certificate node.pem and its key node.key from this directory. They are reloaded when they change. If there is a ca.pem, commands on this machine trust it' -r
@@ -64,6 +65,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluste
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or levels for parts of the log. info,messages=debug shows the messages between the nodes. If this is not set, the environment variable RUST_LOG can make the log more detailed' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l restart -d 'First stop the node that has this data directory, if one runs'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print each setting and its source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
@@ -74,6 +76,10 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l superv
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Let anyone who reaches the client port read records, mark and trace. By default, that needs the node\'s token, which works only on the node\'s own machine'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Allow the node to start with less protection than it had last time'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -l data-dir -d 'The data directory of the node' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -l accept-loss -d 'Stop the node even if its files were deleted, and it may have their last copy'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
@@ -229,6 +235,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l backgro
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l metadata -d 'The image\'s metadata to keep: all, no-location or none. Previews are always removed [default: no-location]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l recursive -d 'Also mark the images in subdirectories; --out gets the same subdirectories'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l init -d 'Begin a ledger on this machine, unless it has one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
@@ -298,7 +305,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "create" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
@@ -319,5 +326,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret that decrypts the watermark keys, if `backup verify` says that they need one' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore as much as possible, even if the secret or a key is lost'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l init -d 'Begin a ledger on this machine, unless it has one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'

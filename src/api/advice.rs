@@ -8,6 +8,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
 
+use serde::{Deserialize, Serialize};
+
 use crate::ident::NodeName;
 use crate::shell_word;
 
@@ -31,7 +33,8 @@ static RUNNER: OnceLock<LazyRunner> = OnceLock::new();
 
 /// What starts and stops a node. Nobody can know that of another machine, so advice assumes that
 /// all nodes run like the one on this machine.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Runner {
     /// A person types `stegcluster serve`.
     #[default]
@@ -143,6 +146,8 @@ pub enum Step {
     StartWithoutInvitation(NodeRef),
     /// Start the nodes of a cluster that has not formed yet.
     StartWithList(Vec<NodeName>),
+    /// Stop this node.
+    Stop(NodeRef),
     /// Stop this node, and start it again.
     Restart(NodeRef),
     /// Choose how a machine without a node begins.
@@ -211,6 +216,9 @@ impl Step {
             (Self::StartHere(node), _) => start_on_one_machine(std::slice::from_ref(node), runner),
             (Self::StartWithoutInvitation(node), _) => start_without_invitation(node, runner),
 
+            (Self::Stop(node), Terminal) => format!("run `stegcluster stop{}`", node.dir_flag()),
+            (Self::Stop(node), Systemd) => format!("run {}", node.systemctl("stop")),
+            (Self::Stop(_), Container) => "stop its container".to_owned(),
             (Self::Restart(_), Terminal) => "stop the node, and start it again".to_owned(),
             (Self::Restart(node), Systemd) => format!("run {}", node.systemctl("restart")),
             (Self::Restart(_), Container) => "restart its container".to_owned(),
@@ -527,6 +535,7 @@ mod tests {
             Step::StartHere(node.clone()),
             Step::StartWithoutInvitation(node.clone()),
             Step::StartWithList(vec![name.clone()]),
+            Step::Stop(node.clone()),
             Step::Restart(node.clone()),
             Step::AskServe,
             Step::AddMachines(node.clone()),

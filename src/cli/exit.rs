@@ -14,6 +14,8 @@ use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_server::node::ServeError;
 
+use crate::on_demand::NoLedger;
+
 /// A process exit code.
 pub type Code = u8;
 
@@ -73,6 +75,9 @@ pub fn from_error(error: &anyhow::Error) -> Code {
             _ if error.is_unreachable() => UNREACHABLE,
             _ => FAILED,
         };
+    }
+    if error.is::<NoLedger>() {
+        return UNREACHABLE;
     }
     match error.downcast_ref() {
         Some(DiscoveryError::DifferentClusters { .. }) => return NO_QUORUM,
@@ -181,6 +186,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (NEGATIVE, "degraded: a node is down, but the cluster serves"),
             (NO_QUORUM, "no quorum, two leaders of one term, or different clusters"),
         ],
+        "stop" => &[(OK, "the node is gone, or none was running"), (FAILED, "it still runs")],
         "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not")],
         "kill-leader" => &[
             (OK, "a new leader took over"),

@@ -16,12 +16,14 @@ mod image;
 mod interrupt;
 mod kill_leader;
 mod ledger;
+mod on_demand;
 mod output;
 mod process;
 pub mod reference;
 mod run_report;
 mod serve;
 mod status;
+mod stop;
 
 use std::any::TypeId;
 use std::path::PathBuf;
@@ -48,7 +50,7 @@ use self::output::destination;
 ///
 /// `embed` hides a file in an image, and `extract` gets it back. `mark` gives each recipient a copy
 /// of an image with its own invisible watermark. If a copy leaks, `trace` finds out whose copy it
-/// was.
+/// was. On one machine, these commands need no server.
 ///
 /// `serve` runs a node, alone or as a member of a cluster of three or five. Each member stores the
 /// ledger: the database that records who got which copy. The members use the Raft algorithm to
@@ -66,8 +68,8 @@ use self::output::destination;
     version,
     max_term_width = 80,
     after_help = "Examples:
-  stegcluster serve --init
   stegcluster mark photo.jpg --for press --for legal
+  stegcluster serve --init
   stegcluster failover-drill --local 3 --iterations 5"
 )]
 struct Cli {
@@ -79,6 +81,7 @@ struct Cli {
 enum Command {
     // Boxed, because it is much larger than the other variants.
     Serve(Box<serve::ServeArgs>),
+    Stop(stop::StopArgs),
     Status(status::StatusArgs),
     Healthcheck(healthcheck::HealthcheckArgs),
     KillLeader(kill_leader::KillLeaderArgs),
@@ -109,6 +112,8 @@ enum HiddenCommand {
     Freeze(process::FreezeArgs),
     #[command(name = "_restart", hide = true)]
     Restart(process::RestartArgs),
+    #[command(name = "_node", hide = true)]
+    Node(on_demand::node::NodeArgs),
 }
 
 /// Returns version, commit and target for `--version`. The manual shows only the version, so that
@@ -138,6 +143,7 @@ pub fn run() -> ExitCode {
     }
     let mut code = parse_and_run()
         .unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
+    on_demand::release();
     if let Some(error) = destination::take_lost_output() {
         let message = format!("cannot write the result to standard output: {error}");
         code = exit::worst(code, output::fail(exit::FAILED, &message));
@@ -193,6 +199,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
+        Ok(HiddenCommand::Node(args)) => on_demand::node::run(&args),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);
             let code = match cli.unwrap_or_else(|error| error.exit()).command.run() {
@@ -268,6 +275,7 @@ impl Command {
     fn dispatch(self) -> anyhow::Result<exit::Code> {
         match self {
             Self::Serve(args) => serve::run(&args),
+            Self::Stop(args) => stop::run(&args),
             Self::Status(args) => status::run(args),
             Self::Healthcheck(args) => Ok(healthcheck::run(&args)),
             Self::KillLeader(args) => kill_leader::run(args),

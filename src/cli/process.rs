@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use rustix::io::retry_on_intr;
+use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit, wait,
+    Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit,
+    test_kill_process, wait,
 };
 use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_ops::client::StopSignal;
@@ -33,6 +34,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 /// Uptime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
+/// A node that does not stop kills itself before this time.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_POLL: Duration = Duration::from_millis(2);
 
 /// Returns true if this is process 1 of its namespace, as in a container. Such a process must not
 /// be the node.
@@ -116,11 +120,28 @@ pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
     Ok(exit::FAILED)
 }
 
-fn terminate(node: Pid) {
+/// Asks a node or a supervisor to stop.
+pub fn terminate(node: Pid) {
     // Ignore errors: the node may have just exited.
     let _ = kill_process(node, Signal::TERM);
     // A frozen node handles the signal only once it runs again.
     let _ = kill_process(node, Signal::CONT);
+}
+
+/// Returns true once the process has closed its files, even if its parent has not reaped it yet.
+pub fn has_exited(pid: Pid) -> bool {
+    // The main thread becomes a zombie before the other threads have ended (`proc_pid_status(5)`).
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
+    is_zombie || test_kill_process(pid) == Err(Errno::SRCH)
+}
+
+/// Waits until `has_stopped` returns true, but no longer than a node may take to stop.
+pub fn wait_until(has_stopped: impl Fn() -> bool) {
+    let started = clock::now();
+    while !has_stopped() && started.elapsed() < STOP_TIMEOUT {
+        sleep_blocking(STOP_POLL);
+    }
 }
 
 /// Waits until `node` exits. Meanwhile reaps the orphans that process 1 inherits.

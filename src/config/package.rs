@@ -1,8 +1,9 @@
 //! Finds out how this machine runs its node, and what the Debian package has here.
 //!
-//! **This only serves advice.** The package's file may have `init: true`, so no command takes a
+//! **This only serves advice and refusals.** The package's file may have `init: true`, so no command takes a
 //! setting for a node from it, unless `--config` names it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
@@ -29,6 +30,8 @@ pub struct Package {
     pub has_list: bool,
     /// True if the file has `init: true`, and this user sees no ledger of the service.
     pub may_begin_ledger: bool,
+    /// True if the service has data, or may have some that this user cannot see.
+    pub(super) may_have_data: bool,
 }
 
 impl Package {
@@ -64,6 +67,7 @@ impl Package {
             nodes: names.iter().map(node).collect(),
             has_list: !listed.is_empty(),
             may_begin_ledger: layer.text("init") == Some("true") && members.is_empty(),
+            may_have_data: !members.is_empty() || may_hide_dirs(Path::new(PACKAGE_HOME)),
         })
     }
 
@@ -71,6 +75,12 @@ impl Package {
     pub fn nodes_or_unknown(&self) -> Vec<NodeRef> {
         if self.nodes.is_empty() { vec![NodeRef::default()] } else { self.nodes.clone() }
     }
+}
+
+/// Returns true if this user cannot list `dir`, and it may have subdirectories. A directory without
+/// any has two links, on the file systems that count them.
+fn may_hide_dirs(dir: &Path) -> bool {
+    dir.read_dir().is_err() && dir.metadata().is_ok_and(|metadata| metadata.nlink() != 2)
 }
 
 /// Returns the data directory that a file `NAME.env` in `dir` gives to its service.

@@ -21,7 +21,7 @@ use crate::nodes::{NodeList, can_bind, client_addresses};
 use crate::package::runner_of_node;
 use crate::refusal::Refusal;
 use crate::saved::flag;
-use crate::serve_config::ServeConfig;
+use crate::serve_config::{Lifetime, ServeConfig};
 use crate::settings::{self, NodeSettings, Settings};
 use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
 use crate::stored::{members_at, with_id};
@@ -216,7 +216,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         hints,
         start,
         data_dir: stored.dir.clone(),
-        is_temporary: false,
+        lifetime: Lifetime::Lasting,
         restricting_settings: BTreeMap::new(),
         tls: settings.tls.files().map_err(|mismatch| layer.locate(mismatch))?,
         timings: settings.timing_preset.timings(),

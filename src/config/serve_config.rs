@@ -35,6 +35,17 @@ pub enum Start {
     JoinWithSecret,
 }
 
+/// How long a node and its data last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lifetime {
+    /// The node runs until it is stopped, and its data stays.
+    Lasting,
+    /// The process that started the node deletes its data directory when it stops.
+    Temporary,
+    /// The node runs only while commands need it, and its data stays: see [`crate::on_demand`].
+    OnDemand,
+}
+
 /// The validated configuration of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServeConfig {
@@ -58,8 +69,8 @@ pub struct ServeConfig {
     pub start: Start,
     /// Where the node keeps its identity, its Raft log and its ledger.
     pub data_dir: PathBuf,
-    /// The process that started this node deletes its data directory when it stops.
-    pub is_temporary: bool,
+    /// How long this node and its data last.
+    pub lifetime: Lifetime,
     /// The settings that a restart keeps, by their keys: see [`crate::saved`].
     pub restricting_settings: BTreeMap<String, String>,
     /// The files for HTTPS on the client port.
@@ -88,7 +99,7 @@ impl ServeConfig {
 
     /// Returns true if this node talks to other nodes.
     pub fn has_raft_port(&self) -> bool {
-        self.start != Start::Isolated
+        self.start != Start::Isolated && self.lifetime != Lifetime::OnDemand
     }
 
     /// Returns the addresses at which this node expects other nodes before its ledger names any.

@@ -17,7 +17,7 @@ use std::{fs, io};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::PACKAGE_HOME;
+use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::is_loopback_host;
@@ -74,6 +74,32 @@ pub struct LocalNode {
     /// True if the node runs as the user of this command, as root or as the package's service user.
     #[serde(skip)]
     pub is_trusted: bool,
+    /// What the process is to its node.
+    #[serde(default)]
+    pub kind: ProcessKind,
+    /// What has started the process.
+    #[serde(default)]
+    pub runner: Runner,
+    /// The node's name.
+    pub name: Option<NodeName>,
+    /// Where the node keeps a copy of its log.
+    pub log_file: Option<PathBuf>,
+    /// The process, as the kernel names it to this command. `None` if it is in a container.
+    #[serde(skip)]
+    pub pid: Option<Pid>,
+}
+
+/// What has announced itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProcessKind {
+    /// A node that `serve` runs. Only these serve any command.
+    #[default]
+    Node,
+    /// A node that runs only while commands hold a lease on it.
+    OnDemand,
+    /// The supervisor of the node in its data directory, or of those below that directory.
+    Supervisor,
 }
 
 impl LocalNode {
@@ -244,9 +270,14 @@ fn listen(
     thread.spawn(move || runtime.block_on(serve)).map(drop)
 }
 
-/// Returns the nodes that run on this host, sorted by address. For a node that does not respond,
-/// only `address` is set.
+/// Returns the nodes that `serve` runs on this host, sorted by address. For a node that does not
+/// respond, only `address` and `pid` are set.
 pub fn running() -> Vec<LocalNode> {
+    processes().into_iter().filter(|process| process.kind == ProcessKind::Node).collect()
+}
+
+/// Like [`running`], with the processes of every kind.
+pub fn processes() -> Vec<LocalNode> {
     SocketNamespace::of_this_system().map(|namespace| running_in(&namespace)).unwrap_or_default()
 }
 
@@ -332,6 +363,7 @@ async fn connect_all<'a>(
 async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> Option<LocalNode> {
     let address = name.split_once('/')?.1.to_owned();
     let is_trusted = namespace.is_trusted(&stream);
+    let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
     let mut message = Vec::new();
     let mut node: LocalNode =
         match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
@@ -344,7 +376,7 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
             node.token_file.as_ref().filter(|it| it.parent() == Some(PACKAGE_HOME.as_ref()));
         node.admin_token = in_home.and_then(|file| fs::read_to_string(file).ok());
     }
-    Some(LocalNode { is_trusted, ..node })
+    Some(LocalNode { is_trusted, pid, ..node })
 }
 
 #[cfg(test)]

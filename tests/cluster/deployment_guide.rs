@@ -151,6 +151,39 @@ fn four_tests_pass_on_loopback() {
     assert_four_tests_pass(Network::loopback());
 }
 
+/// The guide's deployment runs its script on one machine after the other.
+#[cfg(target_os = "linux")]
+#[test]
+fn restart_of_each_running_machine_fails_no_request() {
+    on_machines(4, &[], |machines| {
+        let restart = |machines: &mut Machines, machine| {
+            machines.start_node(machine, &format!("{} --restart", machines.serve_line(machine)));
+        };
+        FOUNDERS.iter().for_each(|machine| restart(machines, machine));
+        machines.wait_formed();
+        let servers = "--servers 10.0.0.1:8081,10.0.0.2:8082,10.0.0.3:8083";
+        let bench = format!("stegcluster bench {servers} --clients 20 --rate 100 --duration 1h");
+        machines.start_background("n4", &format!("exec {bench} > bench.txt"));
+        for machine in FOUNDERS {
+            wait_for_load(machines, machine);
+            let lock = "cat .local/share/stegcluster/node/LOCK";
+            let old = machines.check(machine, lock, 0, &[]);
+            restart(machines, machine);
+            machines.wait(machine, &format!("test \"$({lock})\" != {old}"), 0, &[]);
+            machines.wait_formed();
+        }
+        wait_for_load(machines, "n3");
+        machines.interrupt_background();
+        machines.check("n4", "cat bench.txt", 0, &["failed 0 ", "unknown 0", "leads from"]);
+
+        // `stop` also takes the leader, which first hands over.
+        let leader = machines.leader();
+        machines.check(leader, "stegcluster stop", 0, &["Stopped the node"]);
+        machines.wait(peers_of(leader)[0], "stegcluster status", 3, &["DEGRADED"]);
+        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)), "{}", machines.logs());
+    });
+}
+
 #[test]
 fn commands_find_the_node_of_their_machine_even_after_its_crash() {
     on_machines(3, &[], |machines| {

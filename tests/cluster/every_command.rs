@@ -252,13 +252,15 @@ fn every_command_fails_if_its_result_is_lost() {
                 "reader" => {}
                 // It needs a stopped node.
                 "recover" => {}
+                // The other commands need the node.
+                "stop" => {}
                 _ => assert_lost(machines, &line),
             }
             if command == "kill-leader" {
                 machines.wait_formed();
             }
         }
-        assert!(machines.stop_nodes("n1"));
+        assert_lost(machines, "stop");
         assert_lost(machines, "recover --dry-run");
         assert!(
             fs::exists(machines.home("n1").join("photo.Ida.jpg")).unwrap(),

@@ -56,7 +56,7 @@ on_terminal() {
 has_own_nodes() {
   case $1 in
     *--print-config) false ;;
-    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *--ca\ * | *--local\ *) true ;;
+    *' serve'* | *' stop'* | *' members '* | *' recover '* | *' start-over'* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
 }
@@ -73,7 +73,7 @@ run() {
       wait $!
       return ;;
     *' serve'*)
-      if [[ $example = *' serve' ]]; then begin_ledger; fi
+      if [[ $example = *' serve' || $example = *--restart ]]; then begin_ledger; fi
       eval "exec $example" &
       await listens '( sport >= :8081 and sport <= :8083 )'
       kill $!
@@ -84,6 +84,8 @@ run() {
     *--watch*) on_terminal "$example" '\003' 'can lose' || [ $? = 130 ]; return ;;
     *' recover --data-dir'* | *' start-over --data-dir'*) start_cluster; stop_all ;;
     *' recover '*) start_cluster; stop_all; export STEGCLUSTER_DATA_DIR=data/n1 ;;
+    *' stop') start --init; await stegcluster status ;;
+    *' stop '*) start_cluster ;;
     *' start-over') begin_ledger ;;
     *--ca\ *) start_with_tls ;;
     *'members invite') start_cluster; example+=' n4' ;;

@@ -337,6 +337,13 @@ impl Machines {
         assert_eq!(load.wait().unwrap().code(), Some(130), "{}", self.logs());
     }
 
+    /// Ends the command of [`Self::start_background`] with SIGKILL.
+    pub fn kill_background(&mut self) {
+        let mut command = self.background.take().expect("a background command is running");
+        command.kill().unwrap();
+        command.wait().unwrap();
+    }
+
     pub fn logs(&self) -> String {
         let read = |machine| fs::read_to_string(self.home(machine).join("log"));
         MACHINES.iter().filter_map(|machine| read(machine).ok()).collect()

@@ -52,10 +52,14 @@ mod laptops;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;
+#[cfg(target_os = "linux")]
+mod log_file;
 mod machines;
 mod members;
 mod missing_files;
 mod netns;
+#[cfg(target_os = "linux")]
+mod on_demand;
 #[cfg(target_os = "linux")]
 mod operate;
 mod own_ledger;
@@ -68,6 +72,8 @@ mod peer_auth;
 mod power_cut;
 #[cfg(target_os = "linux")]
 mod processes;
+#[cfg(target_os = "linux")]
+mod proxy;
 mod queries;
 mod readiness;
 mod releases;
@@ -87,6 +93,8 @@ mod solo;
 mod stalls;
 mod startup_errors;
 mod stego;
+#[cfg(target_os = "linux")]
+mod stop;
 mod support;
 mod test_runs;
 mod timelines;

@@ -14,7 +14,7 @@ const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
 /// Each flag that several commands have, and words that its help has in all of them. A new command
 /// must use such a flag for the same purpose, or else choose another name.
-const SHARED_FLAGS: [(&str, &[&str]); 31] = [
+const SHARED_FLAGS: [(&str, &[&str]); 32] = [
     ("allow-outage", &["quorum"]),
     ("bits", &["bits per sample"]),
     ("ca", &["the CA"]),
@@ -27,6 +27,7 @@ const SHARED_FLAGS: [(&str, &[&str]); 31] = [
     ("force", &["overwrite"]),
     ("format", &["jpeg"]),
     ("id", &["node's name"]),
+    ("init", &["begin a ledger"]),
     ("json", &["JSON"]),
     ("keep", &["local nodes"]),
     ("listen", &["for clients"]),

@@ -14,6 +14,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
         "Cluster",
         &[
             "serve",
+            "stop",
             "status",
             "kill-leader",
             "bench",

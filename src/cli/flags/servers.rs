@@ -23,6 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::files::{EscapedPath as _, first_line};
 use crate::flags::help::CONNECTION;
+use crate::on_demand::{self, InitArgs, NewLedger};
 use crate::{interrupt, output};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
@@ -207,9 +208,15 @@ impl ServersArgs {
         Ok(self.seeds()?.wait_for_cluster()?)
     }
 
-    /// Like [`Self::cluster`], but prefers the machine's real ledger to a temporary cluster.
+    /// Like [`Self::cluster`], but prefers the machine's real ledger to a temporary cluster. Runs
+    /// the user's single node if it is stopped.
     pub fn ledger_cluster(&self) -> anyhow::Result<Cluster> {
-        Ok(self.seeds()?.wait_for_ledger()?)
+        on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), NewLedger::Never)
+    }
+
+    /// Like [`Self::ledger_cluster`], but lets the user begin a ledger if the machine has none.
+    pub fn ledger_cluster_or_new(&self, init: InitArgs) -> anyhow::Result<Cluster> {
+        on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), init.into())
     }
 
     /// Returns a client of the ledger that Ctrl-C cancels.

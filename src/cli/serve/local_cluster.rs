@@ -11,7 +11,7 @@ use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
-use stegcluster_platform::local_node;
+use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 
 use crate::exit;
 use crate::files::EscapedPath as _;
@@ -50,6 +50,7 @@ pub fn run(
     let has_neighbours = !local_node::running().is_empty();
     let kind = FleetKind::Shared { data_dir };
     let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
+    announce(&fleet);
     let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
     let result = match started {
         Ok(()) => {
@@ -62,6 +63,22 @@ pub fn run(
     // The nodes must be gone before their directory is deleted, also after an error.
     fleet.stop_all(STOP_TIMEOUT);
     result.map(|()| exit::OK)
+}
+
+/// Lets `stegcluster stop` find this process.
+fn announce(fleet: &Fleet) {
+    let address = fleet.servers().nth(0).address();
+    let supervisor = LocalNode {
+        kind: ProcessKind::Supervisor,
+        address: address.to_owned(),
+        data_dir: std::path::absolute(fleet.dir()).unwrap_or_default(),
+        is_temporary: fleet.is_temporary(),
+        ..LocalNode::default()
+    };
+    if let Ok(address) = address.parse() {
+        // Ignore errors: the nodes then fail in the same way, and log it.
+        let _ = local_node::announce(supervisor, address, None);
+    }
 }
 
 /// Waits for `stop`. Reports each node that its supervisor has given up, for example a removed one.

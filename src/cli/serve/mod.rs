@@ -2,20 +2,24 @@
 
 mod host;
 mod local_cluster;
+mod restart;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use stegcluster_api::advice::Runner;
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_config::resolve::{self, Layers};
-use stegcluster_config::{Layer, Settings, Source, datadir, settings};
+use stegcluster_config::resolve::{self, Layers, RESTART_VARIABLE};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{Layer, Lifetime, ServeConfig, Settings, Source, datadir, settings};
 use stegcluster_ops::fleet::NODES_MAX;
-use stegcluster_platform::observe::log::{self, LogFilter};
+use stegcluster_platform::local_node::ProcessKind;
+use stegcluster_platform::observe::log::{self, LogFilter, LogOutput};
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use crate::exit;
-use crate::{output, process};
+use crate::{on_demand, output, process};
 
 /// Run a node
 ///
@@ -24,7 +28,12 @@ use crate::{output, process};
 /// run `serve --local 3`. Without --data-dir, that trial keeps nothing, and so marks no copies.
 ///
 /// Without flags, this restarts the node that ran here before, even if the machine has a new
-/// address. It never creates a new ledger.
+/// address. It never creates a new ledger. If that node still runs, add --restart. On one machine,
+/// `mark`, `trace`, `records`, `keys` and `backup` need no `serve`, because they run a single node by
+/// themselves.
+///
+/// The node logs to standard error. Unless systemd or a container runs it, it also logs to a file in
+/// ~/.local/state/stegcluster/logs.
 ///
 /// For several machines, give every node the same --peers or --config; they form a cluster once all
 /// of them are up. While the cluster forms, the nodes trust whoever responds at the listed
@@ -42,6 +51,7 @@ use crate::{output, process};
 #[command(after_help = "Examples:
   stegcluster serve --init
   stegcluster serve
+  stegcluster serve --restart
   stegcluster serve --id n1 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
   stegcluster serve --local 3
   stegcluster serve --id n2 --config cluster.yaml --data-dir data/n2
@@ -57,9 +67,15 @@ pub struct ServeArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     #[arg(conflicts_with_all = [
         "id", "nodes", "listen", "raft_listen", "init", "join", "invitation", "config", "tokens",
-        "tls.dir", "supervise", "print_config",
+        "tls.dir", "supervise", "print_config", "restart",
     ])]
     local: Option<u8>,
+    /// First stop the node that has this data directory, if one runs
+    ///
+    /// The settings are checked before that, so a typing error leaves the old node running. Give the
+    /// same flags as for any other start.
+    #[arg(long)]
+    restart: bool,
     /// A cluster.yaml with any settings
     ///
     /// The default is the file in STEGCLUSTER_CONFIG. Flags override environment variables, which
@@ -136,19 +152,34 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
+    // A node that starts again by itself, or by its supervisor, must not stop that supervisor.
+    if args.restart && !args.supervised && std::env::var_os(RESTART_VARIABLE).is_none() {
+        restart::stop_old_node(&resolved)?;
+    }
     resolved.check_start()?;
+    if args.temporary {
+        resolved.config.lifetime = Lifetime::Temporary;
+    }
     let config = &resolved.config;
     // This call is for a supervisor, which has the admin token in its memory too. The log is not on
     // yet, so a failure is silent. A node repeats the call in `host::prepare`, and logs a failure.
     process::disable_core_dumps();
-    let colour = console::colors_enabled_stderr();
+    // systemd, a container's runtime and a fleet keep what their node writes to standard error.
+    let needs_file =
+        layers.runner == Runner::Terminal && !args.exit_with_parent && !args.unannounced;
+    let stderr = LogOutput::Stderr { colour: console::colors_enabled_stderr() };
+    let file = if needs_file { log_file(config) } else { None };
+    // The first output formats the fields of spans for both, so it must be the one without colour.
+    let outputs = file.into_iter().chain([stderr]);
     let additions = log_additions(&resolved.values);
     let filter = LogFilter { setting: &config.settings.log_filter, additions: &additions };
-    log::init(config.settings.log_format, filter, [log::LogOutput::Stderr { colour }])
-        .map_err(anyhow::Error::msg)?;
+    log::init(config.settings.log_format, filter, outputs).map_err(anyhow::Error::msg)?;
     match ProcessRole::of(args, &config.settings) {
         ProcessRole::Supervisor => {
             log::release();
+            if !args.unannounced {
+                node::announce(ProcessKind::Supervisor, config);
+            }
             return process::supervise(process::Restart::AfterCrash { listen: config.listen });
         }
         ProcessRole::SupervisedNode => process::exit_with_parent(),
@@ -158,16 +189,38 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         tracing::warn!("{warning}");
     }
     host::prepare();
-    datadir::reject_other_user(&config.data_dir, config.settings.secret_file.as_deref())
-        .map_err(|error| ServeError::from(NodeError::from(error)))?;
+    check_owner(config)?;
     for flag in resolved.kept_flags() {
         tracing::info!("keeping {flag} from the last start");
     }
-    resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
-        node::announce(&resolved.config);
+        node::announce(ProcessKind::Node, config);
     }
-    match node::serve(resolved.config).map_err(anyhow::Error::from) {
+    on_demand::wait_for_commands(&config.data_dir);
+    run_node(resolved.config)
+}
+
+/// Runs the node of `config::on_demand`. It logs only to its file.
+pub fn run_on_demand(config: ServeConfig) -> anyhow::Result<exit::Code> {
+    let filter = LogFilter { setting: &config.settings.log_filter, additions: "" };
+    log::init(config.settings.log_format, filter, log_file(&config)).map_err(anyhow::Error::msg)?;
+    host::prepare();
+    check_owner(&config)?;
+    run_node(config)
+}
+
+fn log_file(config: &ServeConfig) -> Option<LogOutput> {
+    UserDirs::of_this_process().log_file(&config.id).map(LogOutput::File)
+}
+
+/// Fails if another user could read or replace the node's files.
+fn check_owner(config: &ServeConfig) -> Result<(), ServeError> {
+    datadir::reject_other_user(&config.data_dir, config.settings.secret_file.as_deref())
+        .map_err(|error| NodeError::from(error).into())
+}
+
+fn run_node(config: ServeConfig) -> anyhow::Result<exit::Code> {
+    match node::serve(config).map_err(anyhow::Error::from) {
         Ok(ExitReason::Stopped) => Ok(exit::OK),
         Ok(ExitReason::Restart) => Ok(exit::RESTART),
         Err(error) => {
@@ -175,6 +228,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
             if exit::from_error(&error) != exit::USAGE {
                 log::release();
             }
+            tracing::error!(name: log::FILE_ONLY, "{error:#}");
             Err(error)
         }
     }

@@ -3,17 +3,22 @@
 mod table;
 
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::advice::Runner;
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::diagnosis::{Observations, diagnose};
 use stegcluster_ops::discovery::{Cluster, STATUS_DELAY, SeedServers};
-use stegcluster_ops::health::{Health, HealthReport};
+use stegcluster_ops::health::{self, Health, HealthReport};
+use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
 
 use self::table::render;
 use crate::exit;
+use crate::files::EscapedPath as _;
 use crate::flags::duration;
 use crate::flags::servers::ServersArgs;
 use crate::interrupt;
@@ -41,6 +46,9 @@ const WIDTH: usize = 80;
 /// If the node on this machine is down, the command tries the addresses of the other members, which
 /// that node has saved. Without HTTPS, it cannot verify that those members are the ones who
 /// respond, and it says so.
+///
+/// REQ/S is the rate of requests in the last five seconds. The line `Log:` names the file to which
+/// your own node logs.
 ///
 /// On a terminal, and in our container, the last line is the link to the dashboard of your own
 /// node. The link has the node's token, which you need there to mark, to trace and to see records.
@@ -81,6 +89,8 @@ struct StatusJson<'a> {
     report: &'a HealthReport,
     /// The sentences below the table.
     diagnosis: Option<String>,
+    /// The log files of the user's own nodes.
+    log_files: Vec<PathBuf>,
 }
 
 /// Prints the status once, or repeatedly with `--watch`.
@@ -98,16 +108,40 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
         cluster = seeds.discover(timeout);
         seen = cluster.observe(&cluster, timeout);
     }
+    let log_files = log_files(&seeds, &seen.report);
     if args.json {
         let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.paragraphs().join(" "));
-        output::emit_json(true, &StatusJson { report: &seen.report, diagnosis })?;
+        output::emit_json(true, &StatusJson { report: &seen.report, diagnosis, log_files })?;
     } else {
         print(&seen);
+        if !log_files.is_empty() {
+            output::print(&format!(
+                "\nLog: {}\n",
+                log_files.iter().map(|it| it.escaped()).join("\n     ")
+            ));
+        }
         print_link(&cluster);
     }
     // A node that rejects the token has responded.
     let is_rejected = seen.report.health == Health::Unreachable && cluster.is_reachable();
     Ok(if is_rejected { exit::FAILED } else { code(seen.report.health) })
+}
+
+/// Returns the log files of the user's running members, or else that of the node which ran last.
+fn log_files(seeds: &SeedServers, report: &HealthReport) -> Vec<PathBuf> {
+    let mut nodes = local_node::running();
+    nodes.retain(|node| node.is_trusted);
+    if let Some(status) = &report.status {
+        let members = status.nodes.iter().map(|it| health::address(it, it.http_port)).collect_vec();
+        nodes.retain(|node| members.contains(&node.advertise));
+    }
+    if nodes.is_empty() && seeds.configured.is_none() {
+        let is_stopped = |node: &LocalNode| report.status.is_none() || node.has_network_peers();
+        let last = UserDirs::of_this_process().remembered().into_iter().next();
+        nodes.extend(last.map(|(_, node)| node).filter(is_stopped));
+    }
+    let files = nodes.into_iter().filter_map(|node| node.log_file);
+    files.filter(|file| file.to_str().is_some() && file.exists()).unique().collect()
 }
 
 /// Prints the link to the dashboard. It has the node's token, so a file or a pipe does not get it.
@@ -178,7 +212,7 @@ mod tests {
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_ops::client::{ClientError, TransportError};
     use stegcluster_ops::diagnosis::NoSource;
-    use stegcluster_ops::health::{self, StatusResult, most_current};
+    use stegcluster_ops::health::{StatusResult, most_current};
 
     use super::*;
 

@@ -71,7 +71,7 @@ impl DataDir {
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
         let identity = match Self::peek(path)? {
-            Some(identity) if identity.node == *node || is_in_use(path, &identity)? => identity,
+            Some(identity) if is_owner(path, &identity, node)? => identity,
             // The next invitation of a node that never joined may be for another name.
             Some(_) | None => {
                 let identity = Identity {
@@ -88,14 +88,20 @@ impl DataDir {
                 identity
             }
         };
-        if identity.node != *node {
-            let owner = identity.node;
-            let node = node.clone();
-            return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node });
-        }
         match quarantine::load(path)? {
             Some(marker) if !marker.has_rejoined(&identity) => Err(corrupt(path, marker.cause)),
             marker => Ok(Self::new(path, lock, identity, marker)),
+        }
+    }
+
+    /// Checks, without the lock, that the directory is not another node's, and has no newer format.
+    /// Blocks on the disk.
+    pub fn check_owner(path: &Path, node: &NodeName) -> Result<()> {
+        match Self::peek(path) {
+            Ok(Some(identity)) => is_owner(path, &identity, node).map(drop),
+            // A member with a corrupt identity rejoins by itself.
+            Ok(None) | Err(DataDirError::Corrupt { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
@@ -284,6 +290,18 @@ pub fn make_private(path: &Path) -> io::Result<bool> {
         }
     }
     changed
+}
+
+/// Returns true if `identity` is that of `node`, and false if `node` may replace it.
+///
+/// # Errors
+/// Another node still needs the directory.
+fn is_owner(path: &Path, identity: &Identity, node: &NodeName) -> Result<bool> {
+    if identity.node != *node && is_in_use(path, identity)? {
+        let owner = identity.node.clone();
+        return Err(DataDirError::OtherNode { path: path.to_owned(), owner, node: node.clone() });
+    }
+    Ok(identity.node == *node)
 }
 
 /// Returns true if the node in `path` belongs to a cluster, or has begun to adopt one.

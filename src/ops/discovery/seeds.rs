@@ -124,6 +124,13 @@ impl SeedServers {
         Ok(cluster)
     }
 
+    /// Returns the cluster of one `node` of this user, which has announced itself.
+    pub fn only(&self, node: &LocalNode) -> Option<Cluster> {
+        let seeds = self.for_nodes(&[node])?;
+        let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, STATUS_TIMEOUT, |_| true);
+        Some(Cluster { local_nodes: vec![node.clone()].into(), ..cluster })
+    }
+
     /// Returns the configured seeds or the fallback ports, without contacting them.
     pub fn unverified(&self) -> Servers {
         self.with_credentials(self.configured.clone().unwrap_or_else(|| {

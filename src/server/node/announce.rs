@@ -6,22 +6,27 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{getegid, geteuid};
-use stegcluster_api::advice::PACKAGE_HOME;
+use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_api::ident::ClusterUuid;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Contact, ServeConfig, Start, remembered};
+use stegcluster_config::{Contact, Lifetime, ServeConfig, Start, remembered};
 use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
-use stegcluster_platform::local_node::{self, LocalNode, RememberedMembership, announced};
+use stegcluster_platform::local_node::{
+    self, LocalNode, ProcessKind, RememberedMembership, announced,
+};
+use stegcluster_platform::observe::log;
 
 const GROUP_READABLE_MODE: u32 = 0o640;
 
-/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
+/// Makes this process discoverable by local commands until it exits. Errors are only logged,
 /// because commands can still use `--servers`.
-pub fn announce(config: &ServeConfig) {
-    let node = LocalNode { token_file: group_token_file(config), ..describe(config) };
-    let token = config.settings.tokens.is_none().then(local_token);
-    if let Err(cause) = local_node::announce(node, local_address(config), token) {
+pub fn announce(kind: ProcessKind, config: &ServeConfig) {
+    let node = LocalNode { kind, token_file: group_token_file(config), ..describe(config) };
+    let has_token = kind != ProcessKind::Supervisor && config.settings.tokens.is_none();
+    if let Err(cause) =
+        local_node::announce(node, local_address(config), has_token.then(local_token))
+    {
         tracing::warn!(
             machine_lacks = "Unix sockets", %cause,
             "commands cannot discover this node; use --servers"
@@ -61,13 +66,23 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
         return;
     }
     announced().advertise.clone_from(&own.http_addr);
-    if config.is_temporary {
+    let membership = Some(RememberedMembership { id: config.id.clone(), cluster });
+    let is_this = |node: &LocalNode| node.membership == membership && node.is_in(&config.data_dir);
+    let is_due = match config.lifetime {
+        Lifetime::Lasting => true,
+        Lifetime::Temporary => false,
+        // It must not replace the addresses at which `serve` runs this node.
+        Lifetime::OnDemand => {
+            !UserDirs::of_this_process().remembered().iter().any(|(_, node)| is_this(node))
+        }
+    };
+    if !is_due {
         return;
     }
     let node = LocalNode {
         advertise: own.http_addr.clone(),
         peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
-        membership: Some(RememberedMembership { id: config.id.clone(), cluster }),
+        membership,
         ..describe(config)
     };
     remembered::save(&format!("{cluster}-{}.json", config.id), &node);
@@ -86,7 +101,10 @@ fn describe(config: &ServeConfig) -> LocalNode {
         certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
         ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
-        is_temporary: config.is_temporary,
+        is_temporary: config.lifetime == Lifetime::Temporary,
+        runner: Runner::current(),
+        name: Some(config.id.clone()),
+        log_file: log::file().map(Path::to_owned),
         ..LocalNode::default()
     }
 }

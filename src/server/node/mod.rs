@@ -10,6 +10,7 @@ mod liveness;
 mod machine;
 mod non_members;
 mod old_version;
+pub mod preflight;
 mod readiness;
 pub mod recovery;
 pub mod restart;
@@ -44,13 +45,14 @@ use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
-use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
 use stegcluster_config::stored::{NodeData, Stored, inspect};
+use stegcluster_config::{Lifetime, ServeConfig};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
+use stegcluster_platform::local_node::ProcessKind;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::serve::ServeLimits;
@@ -320,6 +322,7 @@ impl Node {
         // All that a user may have set wrongly is checked. What follows may take long, and changes
         // the directory.
         log::release();
+        log::report_file();
         prepare_data_dir(config, datadir);
         if redundancy == Redundancy::OnlyCopy {
             check_tables(datadir).map_err(OpenError::BeforeStore)?;
@@ -340,9 +343,11 @@ impl Node {
         let access = AccessControl::open(tokens, &config.data_dir, replica.warnings.clone())
             .map_err(|error| after_store(error.into()))?;
         // All credentials have proved usable, and the node has not used the network yet.
-        rules::member_to_keep(SavedSettings::load(datadir.path()))
-            .and_then(|member| SavedSettings::save(datadir, config, member))
-            .map_err(|error| after_store(error.into()))?;
+        if config.lifetime != Lifetime::OnDemand {
+            rules::member_to_keep(SavedSettings::load(datadir.path()))
+                .and_then(|member| SavedSettings::save(datadir, config, member))
+                .map_err(|error| after_store(error.into()))?;
+        }
 
         let limits = SchedulerLimits {
             memory_bytes: config.request_bytes(),
@@ -481,14 +486,7 @@ impl Node {
             secret: self.credentials.secret.clone(),
             has_tls: config.tls.is_some(),
         });
-        let clients = ServeLimits {
-            connections_max: config.settings.connections_max.min(net::connection_budget()),
-            buffer_bytes: limits::CLIENT_BUFFER_BYTES,
-            idle_max: limits::CLIENT_IDLE_TIMEOUT,
-            linger: limits::LINGER,
-            drain_max: limits::DRAIN_TIMEOUT,
-            visitor_runtime: Some(self.runtimes.visitors()),
-        };
+        let clients = client_limits(config, &self.runtimes);
         let stop = client_rt.token().child_token();
         let access = self.access;
         if access.requires_tokens() {
@@ -501,6 +499,8 @@ impl Node {
         let port = self.client_port;
         let exposure = Exposure::of(config);
         let security = PortSecurity::Clients(self.credentials.tls);
+        let config = config.clone();
+        let rt = client_rt.clone();
         client_rt.spawn("client port", async move {
             // Wait for a leader before listening, so that clients use other nodes instead of
             // waiting on this one.
@@ -508,6 +508,13 @@ impl Node {
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
             match port.listen() {
                 Ok(listener) => {
+                    // Only now does an on-demand node have its port, and can serve its command.
+                    if let (Lifetime::OnDemand, Ok(listen)) =
+                        (config.lifetime, listener.local_addr())
+                    {
+                        let config = ServeConfig { listen, ..config };
+                        rt.blocking(move || announce(ProcessKind::OnDemand, &config)).await;
+                    }
                     let factory = crate::http::make_service(service, pause, access, exposure);
                     let gate = FaultGate::default();
                     net::serve::serve(listener, &gate, security, clients, stop, factory).await;
@@ -520,7 +527,27 @@ impl Node {
     }
 }
 
+fn client_limits(config: &ServeConfig, runtimes: &Runtimes) -> ServeLimits {
+    // An on-demand node stops only once its last client has gone.
+    let (linger, drain_max) = match config.lifetime {
+        Lifetime::OnDemand => (Duration::ZERO, Duration::ZERO),
+        Lifetime::Lasting | Lifetime::Temporary => (limits::LINGER, limits::DRAIN_TIMEOUT),
+    };
+    ServeLimits {
+        connections_max: config.settings.connections_max.min(net::connection_budget()),
+        buffer_bytes: limits::CLIENT_BUFFER_BYTES,
+        idle_max: limits::CLIENT_IDLE_TIMEOUT,
+        linger,
+        drain_max,
+        visitor_runtime: Some(runtimes.visitors()),
+    }
+}
+
 fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
+    if config.lifetime == Lifetime::OnDemand {
+        tracing::info!(node = %config.id, "node started for a command");
+        return;
+    }
     tracing::info!(
         node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
         "node started"
@@ -530,7 +557,7 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
         tracing::info!("the dashboard is at {page}; it requires a token");
     } else if std::io::stderr().is_terminal() {
         // Only a terminal gets the token, because others may read a log file or the journal.
-        tracing::info!("the dashboard is at {page}#token={}", local_token());
+        tracing::info!(name: log::STDERR_ONLY, "the dashboard is at {page}#token={}", local_token());
     } else {
         let file = access.local_token_path().display();
         tracing::info!(

@@ -42,6 +42,7 @@ use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
 use crate::flags::servers::{ServersArgs, watermark_client};
+use crate::on_demand::InitArgs;
 use crate::output;
 use crate::output::destination::Destination;
 
@@ -55,6 +56,8 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// cropping or a screenshot. To store the record, the cluster needs a quorum: more than half of its
 /// voting nodes must run and reach each other. Without a quorum, no copy is made. Keep the images
 /// where they are: this machine remembers their paths, and `trace` uses them.
+///
+/// On one machine, you need no server. If it has no ledger yet, the command asks whether to begin one.
 ///
 /// If you mark one image, each copy is named after its recipient: `--for press` turns photo.jpg
 /// into photo.press.jpg. If you mark several images, each recipient gets a directory, in which the
@@ -125,6 +128,8 @@ pub struct MarkArgs {
     /// Make all copies again, and overwrite existing files
     #[arg(long, short)]
     force: bool,
+    #[command(flatten)]
+    init: InitArgs,
     /// Print a line of JSON for each copy
     #[arg(long)]
     json: bool,
@@ -241,7 +246,7 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     };
     let jobs = plan::plan(batch.take_images(), &delivery)?;
     let manifests = open_manifests(args, &delivery, &jobs)?;
-    let cluster = args.servers.ledger_cluster()?;
+    let cluster = args.servers.ledger_cluster_or_new(args.init)?;
     let client = watermark_client(cluster.watermark_servers()?);
     for (root, manifest) in &manifests {
         let is_replaced = |path: &&Path| args.force || !path.exists();

@@ -1,4 +1,4 @@
-//! `stegcluster backup restore`: adds a backup's keys and records to a running cluster.
+//! `stegcluster backup restore`: adds a backup's keys and records to a ledger.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
@@ -18,9 +18,10 @@ use super::verify;
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
+use crate::on_demand::InitArgs;
 use crate::{interrupt, output};
 
-/// Restore keys and records from a backup into a running cluster
+/// Restore keys and records from a backup
 ///
 /// The whole file is verified first. The command then adds the keys and records that the cluster
 /// lacks, in their original order. So an empty cluster ends up with the same records as the backup.
@@ -51,6 +52,8 @@ pub struct RestoreArgs {
     /// first is restored. If anything is left out, the exit code is 1, even with this flag.
     #[arg(long)]
     partial: bool,
+    #[command(flatten)]
+    init: InitArgs,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -76,7 +79,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let client = connect(args.servers.ledger_cluster()?.private_admin_servers()?, ATTEMPT_TIMEOUT);
+    let cluster = args.servers.ledger_cluster_or_new(args.init)?;
+    let client = connect(cluster.private_admin_servers()?, ATTEMPT_TIMEOUT);
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;

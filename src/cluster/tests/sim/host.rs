@@ -135,7 +135,7 @@ impl Host {
             raft_advertise: me.raft_addr,
             peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
             data_dir: format!("/data/{}", me.name).into(),
-            is_temporary: false,
+            lifetime: stegcluster_config::Lifetime::Lasting,
             restricting_settings: BTreeMap::new(),
             hints: Vec::new(),
             start: if founders == 1 && index == 0 { Start::Init } else { Start::Form },

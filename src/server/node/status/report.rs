@@ -227,7 +227,7 @@ impl StatusPublisher {
                 .into_iter()
                 .find_map(|(subject, kind)| Some(Obstacle { kind, text: warnings.get(subject)? })),
             refused: self.replica.refusal.is_set(),
-            temporary: config.is_temporary,
+            temporary: config.lifetime == stegcluster_config::Lifetime::Temporary,
             access: if config.settings.tokens.is_some() {
                 AuthMode::Tokens
             } else {

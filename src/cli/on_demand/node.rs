@@ -1,0 +1,91 @@
+//! The process of an on-demand node: the hidden command `_node`, and how a command starts it.
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_config::Start;
+use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
+use stegcluster_platform::executable;
+use stegcluster_platform::rt::sleep_blocking;
+
+use super::lease;
+use crate::{exit, serve};
+
+/// A signal that arrives before the node handles it may be lost, so it is repeated.
+const SIGNAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Run this user's single node while commands have a lease on it
+#[derive(Debug, Clone, clap::Args)]
+pub struct NodeArgs {
+    /// The user has decided to begin a ledger
+    #[arg(long)]
+    pub(super) init: bool,
+    #[arg(long)]
+    pub(super) config: Option<PathBuf>,
+}
+
+/// Runs the node until the last lease has ended.
+pub fn run(args: &NodeArgs) -> Result<exit::Code> {
+    let config = super::plan(args.config.as_deref())?;
+    ensure!(args.init || config.start != Start::Init, "its ledger is gone");
+    let dir = config.data_dir.clone();
+    let watcher = std::thread::Builder::new().name("leases".into());
+    watcher.spawn(move || stop_after_last_lease(&dir)).context("cannot start a thread")?;
+    serve::run_on_demand(config)
+}
+
+fn stop_after_last_lease(dir: &Path) {
+    // After an error, no command can have a lease either.
+    let _lock = lease::wait_for_end(dir);
+    while kill_process(getpid(), Signal::TERM).is_ok() {
+        sleep_blocking(SIGNAL_INTERVAL);
+    }
+}
+
+/// A node that this command has started. It may outlive the command, if another one uses it too.
+pub(super) struct NodeProcess(Child);
+
+impl NodeProcess {
+    pub fn start(args: &NodeArgs) -> Result<Self> {
+        let mut command = executable::command();
+        command.arg("_node").args(args.init.then_some("--init"));
+        if let Some(config) = &args.config {
+            command.arg("--config").arg(config);
+        }
+        // Ctrl-C and Ctrl-Z must not reach a node that other commands share.
+        command.process_group(0).env_remove(INHERITED_TOKEN_VARIABLE);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        Ok(Self(command.spawn().context("cannot start your node")?))
+    }
+
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(&self.0)
+    }
+
+    /// Returns why the process has exited, or `None` while it runs.
+    pub fn failure(&mut self) -> Option<anyhow::Error> {
+        let status = self.0.try_wait().ok()??;
+        let text = self.0.stderr.take().and_then(|pipe| io::read_to_string(pipe).ok());
+        let text = text.unwrap_or_default();
+        Some(match text.trim().strip_prefix("stegcluster: ") {
+            Some(cause) => anyhow!("cannot start your node: {cause}"),
+            None => anyhow!(
+                "your node has exited ({status}); to see why, {}",
+                Step::StartHere(NodeRef::default())
+            ),
+        })
+    }
+
+    /// Ends a process that does not have the data directory, or reaps one that has exited.
+    pub fn discard(mut self) {
+        // An error means that the process is gone.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

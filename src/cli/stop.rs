@@ -1,0 +1,305 @@
+//! `stegcluster stop`, and the first half of `serve --restart`: finds the processes of a node, and
+//! ends them.
+//!
+//! A process gets a signal only if the kernel names it as the owner of a node's socket. The number
+//! in a lock file may be from a container, where it means another process.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use itertools::Itertools as _;
+use rustix::io::Errno;
+use rustix::process::{geteuid, test_kill_process};
+use serde::Serialize;
+use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
+use stegcluster_api::cluster::{NodeStatus, split_addr};
+use stegcluster_config::datadir::DataDir;
+use stegcluster_config::stored::{NodeData, inspect};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{UserNodes, resolve};
+use stegcluster_ops::discovery::SeedServers;
+use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
+
+use crate::files::EscapedPath as _;
+use crate::on_demand::lease::{self, LeaseState};
+use crate::{exit, output, process, serve};
+
+/// Stop the node on this machine
+///
+/// This command stops the node and its supervisor, and waits until they are gone. A leader first
+/// makes another node the leader, and every node finishes its requests. If no node runs, the command
+/// succeeds too. To stop a node and start it again, use `stegcluster serve --restart`.
+///
+/// If several nodes run, the command stops those in ~/.local/share/stegcluster. Name any other one
+/// with --data-dir. For the node of the Debian package, the command prints the line of `systemctl`
+/// that you need instead.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster stop
+  stegcluster stop --data-dir data/n1")]
+pub struct StopArgs {
+    /// The data directory of the node
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Stop the node even if its files were deleted, and it may have their last copy
+    #[arg(long)]
+    accept_loss: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct StopReport {
+    /// The data directory of each node that was stopped.
+    stopped: Vec<String>,
+}
+
+/// A node and its supervisor, or all processes of `serve --local`.
+pub struct RunningNode {
+    /// Empty if the node is frozen, and in no directory that this user is known to have.
+    dir: PathBuf,
+    /// The supervisors come first, so that they start nothing again.
+    processes: Vec<LocalNode>,
+}
+
+/// Stops the nodes that the user means.
+pub fn run(args: &StopArgs) -> Result<exit::Code> {
+    output::reserve_stdout_for_json(args.json);
+    let named = match &args.data_dir {
+        Some(dir) => Some(dir.clone()),
+        None => resolve::configured_data_dir(serve::environment())?,
+    };
+    let chosen = match &named {
+        Some(dir) => Vec::from_iter(RunningNode::in_dir(dir)?),
+        None => choose()?,
+    };
+    for node in &chosen {
+        node.check_runner(Step::Stop)?;
+        if !args.accept_loss {
+            node.check_files()?;
+        }
+    }
+    for node in &chosen {
+        node.stop()?;
+        output::print(&format!("Stopped {}.\n", node.describe()));
+    }
+    if chosen.is_empty() {
+        explain_absence(named.as_deref())?;
+    }
+    for other in RunningNode::all().iter().filter(|node| node.is_own()) {
+        let step = Step::Stop(other.node_ref()).describe(other.runner());
+        output::print(&format!(
+            "This machine still runs {}. To stop it, {step}.\n",
+            other.describe()
+        ));
+    }
+    let stopped = chosen.iter().map(|node| node.dir.to_string_lossy().into_owned()).collect();
+    output::emit_json(args.json, &StopReport { stopped })?;
+    Ok(exit::OK)
+}
+
+/// Returns the nodes in the user's default directories, or else the only node.
+fn choose() -> Result<Vec<RunningNode>> {
+    let user = UserNodes::find(UserDirs::of_this_process());
+    let mut chosen = Vec::new();
+    for stored in &user.defaults {
+        chosen.extend(RunningNode::in_dir(&stored.dir)?);
+    }
+    if !chosen.is_empty() {
+        return Ok(chosen);
+    }
+    let (own, others): (Vec<_>, Vec<_>) =
+        RunningNode::all().into_iter().partition(RunningNode::is_own);
+    if let ([], [other, ..]) = (&own[..], &others[..]) {
+        bail!("nothing was stopped: {} belongs to another user", other.describe());
+    }
+    let steps = own.iter().map(|node| Step::Stop(node.node_ref()).describe(node.runner()));
+    ensure!(
+        own.len() <= 1,
+        "nothing was stopped, because several nodes run. To choose one, {}",
+        steps.format(", or ")
+    );
+    Ok(own)
+}
+
+/// Says that there was nothing to stop.
+///
+/// # Errors
+/// `named` has never had a node, or a command runs the node there.
+fn explain_absence(named: Option<&Path>) -> Result<()> {
+    let defaults = || UserNodes::find(UserDirs::of_this_process()).defaults;
+    for stored in named.map_or_else(defaults, |dir| vec![inspect(dir)]) {
+        ensure!(
+            lease::state(&stored.dir) != LeaseState::Held,
+            "nothing was stopped: the node in {} runs for another command, such as `mark`, and \
+             ends with that command",
+            stored.dir.escaped()
+        );
+        ensure!(
+            named.is_none() || stored.data != NodeData::Empty,
+            "nothing was stopped: {} has no node; check --data-dir",
+            stored.dir.escaped()
+        );
+    }
+    match (named, Runner::current()) {
+        (Some(dir), _) => output::print(&format!("No node runs in {}.\n", dir.escaped())),
+        (None, Runner::Systemd) => {
+            let step = Step::Stop(NodeRef::default());
+            output::print(&format!("No node runs. To keep a service from restarting, {step}.\n"));
+        }
+        (None, _) => output::print("No node runs on this machine.\n"),
+    }
+    Ok(())
+}
+
+impl RunningNode {
+    /// Returns the nodes that `serve` runs on this machine.
+    pub fn all() -> Vec<Self> {
+        let processes = processes();
+        let is_below_supervisor = |dir: &Path| {
+            let mut supervisors = processes.iter().filter(|it| it.kind == ProcessKind::Supervisor);
+            supervisors.any(|it| Some(it.data_dir.as_path()) == dir.parent())
+        };
+        let dirs = processes.iter().map(|process| &process.data_dir).unique();
+        dirs.filter(|dir| !is_below_supervisor(dir)).map(|dir| Self::new(dir, &processes)).collect()
+    }
+
+    /// Returns the node that `serve` runs in `dir`, if there is one.
+    ///
+    /// # Errors
+    /// A process that this command cannot identify has the directory.
+    pub fn in_dir(dir: &Path) -> Result<Option<Self>> {
+        let mut processes = processes();
+        place_frozen_node(&mut processes, dir);
+        if let Some(process) = processes.iter().find(|process| process.is_in(dir)) {
+            return Ok(Some(Self::new(&process.data_dir, &processes)));
+        }
+        match DataDir::lock_holder(dir) {
+            Some(pid) if lease::state(dir) == LeaseState::Free => bail!(
+                "nothing was stopped: {} is in use by process {pid}, which is no node that this \
+                 command can reach. If it runs in a container, stop that container",
+                dir.escaped()
+            ),
+            _ => Ok(None),
+        }
+    }
+
+    fn new(dir: &Path, all: &[LocalNode]) -> Self {
+        let is_supervisor = |process: &LocalNode| process.kind == ProcessKind::Supervisor;
+        let is_supervised = all.iter().any(|it| is_supervisor(it) && it.data_dir == dir);
+        let belongs = |it: &&LocalNode| {
+            it.data_dir == dir || (is_supervised && it.data_dir.parent() == Some(dir))
+        };
+        let processes = all.iter().filter(belongs).cloned();
+        let processes = processes.sorted_by_key(|it| (!is_supervisor(it), it.data_dir != dir));
+        Self { dir: dir.to_owned(), processes: processes.collect() }
+    }
+
+    fn is_own(&self) -> bool {
+        geteuid().is_root() || self.processes.iter().any(|process| process.is_trusted)
+    }
+
+    /// Returns what has started this node.
+    pub fn runner(&self) -> Runner {
+        if self.dir.starts_with(PACKAGE_HOME) { Runner::Systemd } else { self.processes[0].runner }
+    }
+
+    /// Returns the node's client port.
+    pub fn port(&self) -> u16 {
+        split_addr(&self.processes[0].address).1
+    }
+
+    fn node_ref(&self) -> NodeRef {
+        NodeRef { name: self.processes[0].name.clone(), dir: Some(self.dir.clone()) }
+    }
+
+    fn describe(&self) -> String {
+        match self.processes.iter().filter(|it| it.kind == ProcessKind::Node).count() {
+            _ if self.dir.as_os_str().is_empty() => {
+                format!("the node at {}", self.processes[0].address)
+            }
+            2.. => format!("the nodes in {}", self.dir.escaped()),
+            _ => format!("the node in {}", self.dir.escaped()),
+        }
+    }
+
+    /// Fails if systemd or a container runs this node, with the advice to do `step` there.
+    pub fn check_runner(&self, step: fn(NodeRef) -> Step) -> Result<()> {
+        let owner = match self.runner() {
+            Runner::Terminal => return Ok(()),
+            Runner::Systemd => "systemd",
+            Runner::Container => "a container",
+        };
+        let step = step(self.node_ref()).describe(self.runner());
+        bail!("nothing was stopped, because {owner} runs {}. Instead, {step}", self.describe())
+    }
+
+    /// Fails if the node's open files may be the last copy of its ledger.
+    pub fn check_files(&self) -> Result<()> {
+        let seeds =
+            SeedServers { configured: None, token: None, roots: None, on_token_exposed: |_| {} };
+        let is_missing_files = |node: &LocalNode| {
+            // The node notices a deletion only after some seconds, and its status may need a token.
+            let is_gone = matches!(node.data_dir.try_exists(), Ok(false));
+            let cluster = seeds.only(node);
+            let own = cluster.as_ref().and_then(|cluster| cluster.best()?.own());
+            is_gone || own.is_some_and(NodeStatus::is_missing_files)
+        };
+        let nodes = self.processes.iter().filter(|it| it.kind == ProcessKind::Node);
+        let mut lasting = nodes.filter(|it| !it.is_temporary && it.data_dir.is_absolute());
+        ensure!(
+            !lasting.any(is_missing_files),
+            "nothing was stopped: the files of {} were deleted or moved, and it may have the last \
+             copy of the ledger. First run `stegcluster backup create --out saved.jsonl`, and then \
+             `stegcluster stop --accept-loss`; see \"Missing files\" in operate.md",
+            self.describe()
+        );
+        Ok(())
+    }
+
+    /// Stops the processes, and waits until they are gone.
+    pub fn stop(&self) -> Result<()> {
+        let node = self.describe();
+        let pids: Option<Vec<_>> = self.processes.iter().map(|process| process.pid).collect();
+        let pids = pids.with_context(|| {
+            format!("nothing was stopped: {node} runs outside of this container; stop it there")
+        })?;
+        ensure!(
+            pids.iter().all(|pid| test_kill_process(*pid) != Err(Errno::PERM)),
+            "nothing was stopped: {node} belongs to another user; run this command as that user, \
+             or with sudo"
+        );
+        pids.iter().copied().for_each(process::terminate);
+        let survivor = || pids.iter().find(|pid| !process::has_exited(**pid));
+        process::wait_until(|| survivor().is_none());
+        match survivor() {
+            Some(pid) => bail!("{node} does not stop; end it with `kill -9 {pid}`"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the processes of `serve`.
+fn processes() -> Vec<LocalNode> {
+    let mut processes = local_node::processes();
+    processes.retain(|process| process.kind != ProcessKind::OnDemand);
+    processes
+}
+
+/// A frozen process does not tell its data directory. If one has locked `dir`, this gives that
+/// directory to it and to its supervisor, which has the same address.
+fn place_frozen_node(processes: &mut [LocalNode], dir: &Path) {
+    let holder = DataDir::lock_holder(dir);
+    let has_lock = |it: &&LocalNode| it.pid.is_some_and(|pid| Some(pid.to_string()) == holder);
+    let Some(node) = processes.iter().find(has_lock).filter(|it| !it.data_dir.is_absolute()) else {
+        return;
+    };
+    let address = node.address.clone();
+    for process in processes.iter_mut().filter(|process| process.address == address) {
+        if !process.data_dir.is_absolute() || process.is_in(dir) {
+            process.data_dir = std::path::absolute(dir).unwrap_or_default();
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Decides whether a command may run this user's single node by itself. Begin with [`plan`], which
+//! changes nothing.
+//!
+//! Such an *on-demand node* is the one that `serve --init` would start. But it has no Raft port, its
+//! client port is a free one on loopback, and it saves no settings.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
+use stegcluster_platform::local_node::LocalNode;
+
+use crate::datadir::BOOTSTRAP_FILE;
+use crate::error::ConfigError;
+use crate::nodes::PORT_DEFAULT;
+use crate::package::Package;
+use crate::refusal::WayBack;
+use crate::remembered::is_discarded;
+use crate::resolve::{Layers, resolve};
+use crate::serve_config::{Lifetime, ServeConfig, Start};
+use crate::stored::{NodeData, PeerHistory, Stored, inspect, members_at};
+use crate::survey::UserNodes;
+use crate::{Layer, Source};
+
+/// The settings of a node that has peers, or that clients and peers reach only with a credential.
+const EXCLUDING_KEYS: [&str; 5] = ["nodes", "join", "invitation", "tokens", "secret_file"];
+
+/// Why no command may start a node here.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Obstacle {
+    #[error("this machine has had {} in {}, and a second ledger could not trace its copies. {advice}",
+        node.name(), node.dir.clone().unwrap_or_default().display())]
+    KnownNode { node: NodeRef, advice: String },
+    #[error("this machine's node is that of the installed package. {}",
+        WayBack::StartService(.0.clone()).describe(Runner::Systemd))]
+    Service(Package),
+    #[error("this command runs under sudo. {}", WayBack::LeaveOutSudo(None).describe(Runner::Terminal))]
+    Sudo,
+    #[error(
+        "no command starts a node with these settings, because {0}. Instead, {step}",
+        step = Step::AskServe
+    )]
+    NeedsServe(String),
+    #[error(transparent)]
+    Settings(#[from] ConfigError),
+}
+
+/// Returns the configuration of the node that a command may start. Its `start` is
+/// [`Start::Resume`], or else [`Start::Init`], which needs the user's decision. Blocks on the disk.
+pub fn plan(layers: Layers) -> Result<ServeConfig, Box<Obstacle>> {
+    let user = UserNodes::find(layers.user_dirs.clone());
+    let package = layers.package_file.as_deref().and_then(Package::read);
+    let given = layers.environment.over(&layers.file);
+    if layers.runner != Runner::Terminal {
+        return Err(Obstacle::NeedsServe("it runs as a service, or in a container".into()).into());
+    }
+    if let Some(key) = EXCLUDING_KEYS.into_iter().find(|key| given.has(key)) {
+        return Err(Obstacle::NeedsServe(format!("{} sets {key}", given.source(key))).into());
+    }
+    let named = given.text("data_dir").map(|setting| members_at(Path::new(setting)));
+    check_no_peers(named.iter().flatten().chain(user.members()), &user)?;
+    let resolved = resolve(&Layers { flags: overrides(), ..layers }).map_err(Obstacle::from)?;
+    resolved.check_start().map_err(Obstacle::from)?;
+    let config = resolved.config;
+    if config.tls.is_some() {
+        return Err(Obstacle::NeedsServe("it has a certificate".into()).into());
+    }
+    let stored = inspect(&config.data_dir);
+    if let Some(package) = package.as_ref().filter(|package| is_of(package, &stored.dir)) {
+        return Err(Obstacle::Service(package.clone()).into());
+    }
+    if config.start == Start::Init {
+        check_new_ledger(&stored, &user, package)?;
+    } else {
+        check_single_node(&config, &stored, &user, given.has("data_dir"))?;
+    }
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    Ok(ServeConfig { listen, lifetime: Lifetime::OnDemand, ..config })
+}
+
+/// Returns the settings that hold whatever the user's are. The addresses are those that a new ledger
+/// records for its founder.
+fn overrides() -> Layer {
+    let mut layer = Layer::default();
+    let source = || Source::Flag("--init".to_owned());
+    layer.fall_back("init", true, source());
+    layer.fall_back("listen", SocketAddr::from((Ipv4Addr::LOCALHOST, PORT_DEFAULT)), source());
+    layer.fall_back("raft_listen", Ipv4Addr::LOCALHOST, source());
+    layer.fall_back("open", false, source());
+    layer.fall_back("allow_less_protection", false, source());
+    layer
+}
+
+/// Returns true if `dir` is a data directory of the service.
+fn is_of(package: &Package, dir: &Path) -> bool {
+    let resolved = |dir: &Path| dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let mut dirs = package.nodes.iter().flat_map(|node| &node.dir);
+    resolved(dir).starts_with(PACKAGE_HOME) || dirs.any(|it| resolved(it) == resolved(dir))
+}
+
+/// Checks that none of the `members` has ever had a peer, and that the machine remembers none.
+fn check_no_peers<'a>(
+    mut members: impl Iterator<Item = &'a Stored>,
+    user: &UserNodes,
+) -> Result<(), Box<Obstacle>> {
+    if let Some(member) = members.find(|member| member.history != PeerHistory::Single) {
+        return Err(known_node(member.node_ref(), user));
+    }
+    match user.remembered.iter().find(|(node, _)| !node.peers.is_empty() && !is_discarded(node)) {
+        Some((member, _)) => Err(known_node(node_ref(member), user)),
+        None => Ok(()),
+    }
+}
+
+/// Checks that `stored` has an intact single node without protections, and that the user means it.
+fn check_single_node(
+    config: &ServeConfig,
+    stored: &Stored,
+    user: &UserNodes,
+    is_dir_named: bool,
+) -> Result<(), Box<Obstacle>> {
+    let is_usable = matches!(stored.data, NodeData::Member(_))
+        && stored.history == PeerHistory::Single
+        && stored.check_restrictions(config).is_ok();
+    if !is_usable {
+        return Err(known_node(stored.node_ref(), user));
+    }
+    // The user's newest copies are in the ledger that ran last.
+    match user.remembered.iter().find(|(_, data)| data.has_member()) {
+        Some((last, _)) if !is_dir_named && !last.is_in(&stored.dir) => {
+            Err(known_node(node_ref(last), user))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that nothing on this machine tells of another ledger than the new one in `stored`.
+fn check_new_ledger(
+    stored: &Stored,
+    user: &UserNodes,
+    package: Option<Package>,
+) -> Result<(), Box<Obstacle>> {
+    if let Some(package) = package.filter(|it| !it.nodes.is_empty() || it.may_have_data) {
+        return Err(Obstacle::Service(package).into());
+    }
+    if user.dirs.is_sudo {
+        return Err(Obstacle::Sudo.into());
+    }
+    if let Some((node, _)) = user.remembered.iter().find(|(node, _)| !is_discarded(node)) {
+        return Err(known_node(node_ref(node), user));
+    }
+    // A crash may have interrupted a node that was about to found a cluster with others.
+    let is_founding_with_others =
+        stored.dir.join(BOOTSTRAP_FILE).exists() && stored.history != PeerHistory::Single;
+    match user.members().first() {
+        Some(member) => Err(known_node(member.node_ref(), user)),
+        None if is_founding_with_others => Err(known_node(stored.node_ref(), user)),
+        None => Ok(()),
+    }
+}
+
+fn node_ref(node: &LocalNode) -> NodeRef {
+    let name = node.membership.as_ref().map(|membership| membership.id.clone());
+    NodeRef { name, dir: Some(node.data_dir.clone()) }
+}
+
+fn known_node(node: NodeRef, user: &UserNodes) -> Box<Obstacle> {
+    let advice = match WayBack::find(user, node.name.as_ref(), None) {
+        Some(way_back) => way_back.describe(Runner::Terminal),
+        None => format!(
+            "If its data was moved, or its disk is not mounted, bring it back. To give it up, {}",
+            Step::SetAside(node.clone()).describe(Runner::Terminal)
+        ),
+    };
+    Obstacle::KnownNode { node, advice }.into()
+}

@@ -251,12 +251,10 @@ fn every_block_is_run() {
 fn readme_works_on_one_machine() {
     on_machines(1, &[], |machines| {
         link_assets(machines);
-        run_examples(machines, section(README, "Five commands"));
-        assert!(machines.stop_nodes("n1"));
-        machines.start_node("n1", "stegcluster serve --init");
-        for title in ["Trace a leak", "Hide a file"] {
+        for title in ["Trace a leak", "Five commands", "Hide a file"] {
             run_examples(machines, section(README, title));
         }
+        assert!(machines.stop_nodes("n1"));
         assert_no_warning(&machines.logs());
     });
 }
@@ -282,12 +280,13 @@ fn readme_works_on_three_laptops_and_traces_the_next_day() {
 }
 
 #[test]
-fn readme_hides_without_a_node_and_traces_with_a_single_one() {
+fn readme_hides_without_a_node_and_traces_with_a_running_one() {
     on_machines(1, &[], |machines| {
         link_assets(machines);
         run_examples(machines, section(README, "Hide a file"));
         fs::remove_dir_all(machines.home("n1").join("try")).unwrap();
         machines.start_node("n1", "stegcluster serve --init");
+        machines.wait_healthy("n1");
         run_examples(machines, section(README, "Trace a leak"));
         assert_no_warning(&machines.logs());
     });

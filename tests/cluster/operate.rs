@@ -160,15 +160,21 @@ fn embed_until(stop: &StopSignal) -> Vec<RecordId> {
 #[allow(clippy::print_stderr, reason = "`make release` shows these lines")]
 fn replace_binaries(machines: &mut Machines, binary: &str) -> Vec<(&'static str, String)> {
     let [script, wait] = scripts("Upgrade");
-    let (install, serve) = split_last_line(&script);
+    let (install, mut serve) = split_last_line(&script);
     let version = machines.check("n1", &format!("'{binary}' --version"), 0, &[]);
     let version = version.split_whitespace().nth(1).unwrap();
     let mut copies = Vec::new();
     for machine in FOUNDERS {
         fs::copy(binary, machines.home(machine).join("stegcluster")).unwrap();
-        assert!(machines.stop_nodes(machine), "{}", machines.logs());
+        let lock = "cat .local/share/stegcluster/node/LOCK";
+        let old = machines.check(machine, lock, 0, &[]);
+        if !machines.check(machine, "./stegcluster serve --help", 0, &[]).contains("--restart") {
+            assert!(machines.stop_nodes(machine), "{}", machines.logs());
+            serve = serve.trim_end_matches(" --restart");
+        }
         machines.check(machine, &format!("sudo() {{ \"$@\"; }}\n{install}"), 0, &[]);
         machines.start_node(machine, serve);
+        machines.wait(machine, &format!("test \"$({lock})\" != {old}"), 0, &[]);
         machines.wait(machine, &wait, 0, &["healthy: ", "can lose 1 more"]);
 
         let status = machines.wait_healthy(machine);

@@ -10,6 +10,7 @@ use clap::error::ErrorKind;
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
 use stegcluster::reference;
 use stegcluster_api::record::{Erasure, Record, Watermark};
+use stegcluster_config::TimingPreset;
 use utoipa::PartialSchema as _;
 
 use crate::pages::{Block, blocks};
@@ -430,4 +431,36 @@ fn protocol_page_lists_exactly_the_routes_between_nodes() {
     let in_table: BTreeSet<String> =
         rows.map(|row| format!("/{}", row.split('`').next().unwrap())).collect();
     assert_eq!(in_table, in_code);
+}
+
+/// `rate` needs two samples, and Prometheus takes one a minute by default. Grafana makes
+/// `$__rate_interval` four times a query's least step.
+#[test]
+fn grafana_ranges_hold_two_samples_at_the_default_scrape_interval() {
+    let dashboard = fs::read(root().join("packaging/grafana/stegcluster.json")).unwrap();
+    let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();
+    let list = |value: &serde_json::Value| value.as_array().unwrap().clone();
+    let panels = list(&dashboard["panels"]).into_iter().flat_map(|panel| list(&panel["targets"]));
+    let mut ranges = 0;
+    for query in panels.chain(list(&dashboard["annotations"]["list"])) {
+        for range in query["expr"].as_str().unwrap().split('[').skip(1) {
+            assert!(range.starts_with("$__rate_interval]"), "{query}");
+            assert!(query["interval"] == "1m" || query["step"] == "1m", "{query}");
+            ranges += 1;
+        }
+    }
+    assert!(ranges >= 15, "{ranges}");
+}
+
+#[test]
+fn pages_give_the_time_of_an_election_by_rafts_own_timer() {
+    for (page, preset) in
+        [("architecture.md", TimingPreset::Lan), ("known-issues.md", TimingPreset::Wan)]
+    {
+        let timings = preset.timings();
+        let least_s = (timings.election_timeout_max_ms + timings.election_timeout_min_ms) / 1000;
+        let time = format!("{least_s} to {} seconds", timings.fallback_election_max_ms() / 1000);
+        let text = fs::read_to_string(root().join("docs").join(page)).unwrap();
+        assert!(text.replace('\n', " ").contains(&time), "{page} lacks {time}");
+    }
 }

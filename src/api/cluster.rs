@@ -564,8 +564,7 @@ pub struct NodeReport {
     pub node: Option<NodeName>,
     /// The node's stegcluster version.
     pub version: String,
-    /// The cluster's data format, as far as this node knows. It rises once all members can read the
-    /// new one. Null if the node cannot read its ledger yet.
+    /// The format of the node's data and messages.
     #[schema(required)]
     pub format: Option<u32>,
     /// The path of the data directory on the node's machine.

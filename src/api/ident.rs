@@ -11,13 +11,8 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
-/// it when an older release could misread something new. The leader raises a running cluster's
-/// format once all members read the new one.
+/// it when an older release could misread something new.
 pub const FORMAT: u32 = 5;
-/// The format before [`FORMAT`], which version 0.4.0 writes. Every node that can run beside this one
-/// reads it, so a node greets its peers in this format until it knows that of its cluster. Nodes of
-/// version 0.6.0 do that too, so this value must not rise while they may be members.
-pub const FORMAT_PREVIOUS: u32 = 4;
 /// The oldest format of the records and backups that this release can read.
 pub const FORMAT_OLDEST: u32 = 3;
 

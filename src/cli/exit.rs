@@ -86,7 +86,7 @@ pub fn from_error(error: &anyhow::Error) -> Code {
     }
     match error.downcast_ref::<ServeError>() {
         Some(ServeError::Node(error)) => from_node_error(error),
-        Some(ServeError::Cover { .. }) => USAGE,
+        Some(ServeError::Cover { .. } | ServeError::OldData(_)) => USAGE,
         None if error.is::<ConfigError>() => USAGE,
         Some(ServeError::Signals(_)) | None => FAILED,
     }

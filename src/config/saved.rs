@@ -25,19 +25,13 @@ use crate::values::SoloAfter;
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
 
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSettings {
     /// `None` until the node is a member.
     #[serde(flatten)]
     pub member: Option<SavedMember>,
-    /// Only an old version omits this, and the node refuses its directory.
-    restrictions: Option<Restrictions>,
-}
-
-impl Default for SavedSettings {
-    fn default() -> Self {
-        Self { member: None, restrictions: Some(Restrictions::default()) }
-    }
+    #[serde(default)]
+    restrictions: Restrictions,
 }
 
 /// What a member needs to start without any flag.
@@ -180,7 +174,7 @@ impl SavedSettings {
         config: &ServeConfig,
         member: Option<SavedMember>,
     ) -> Result<(), DataDirError> {
-        let settings = Self { member, restrictions: Some(Restrictions::of(config)) };
+        let settings = Self { member, restrictions: Restrictions::of(config) };
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE];
         if settings != Self::default() {
             return files.iter().try_for_each(|file| datadir.save(file, &settings));
@@ -195,16 +189,10 @@ impl SavedSettings {
         Ok(())
     }
 
-    /// Returns true for the file of a version that did not save its restrictions here.
-    pub(super) fn lacks_restrictions(&self) -> bool {
-        self.restrictions.is_none()
-    }
-
     /// Adds the restricting settings that `layer` leaves unset.
     pub(super) fn restrict(&self, layer: &mut Layer) {
-        let Some(restrictions) = &self.restrictions else { return };
         for key in RESTRICTING_KEYS {
-            if let Some(text) = restrictions.settings.get(key) {
+            if let Some(text) = self.restrictions.settings.get(key) {
                 layer.fall_back(key, text, Source::Saved);
             }
         }
@@ -212,7 +200,7 @@ impl SavedSettings {
 
     /// Fails with [`DataDirError::LessProtection`] unless `config` has every saved restriction.
     pub(super) fn check(&self, config: &ServeConfig) -> Result<(), DataDirError> {
-        let Restrictions { settings, protections } = self.restrictions.clone().unwrap_or_default();
+        let Restrictions { settings, protections } = self.restrictions.clone();
         let is_loosened = |(key, earlier): &(String, String)| {
             config.restricting_settings.get(key).is_none_or(|now| is_wider(key, now, earlier))
         };

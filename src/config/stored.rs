@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use stegcluster_api::advice::NodeRef;
-use stegcluster_api::ident::{ClusterUuid, FORMAT_PREVIOUS, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 
 use crate::datadir::{
     BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDir, DataDirError, Identity, SECRET_FILE, load_json,
@@ -16,9 +16,6 @@ use crate::user_dirs::entries;
 
 /// The node with this id has begun its cluster.
 const FIRST_FOUNDER: RaftId = RaftId(1);
-/// The empty files by which version 0.3.0 recorded a node's protection.
-const OLD_PROTECTION_FILES: [&str; 3] =
-    ["requires-certificates", "requires-secret-file", "requires-tokens"];
 
 /// What a data directory held when [`inspect`] read it.
 #[derive(Debug, Clone)]
@@ -35,8 +32,6 @@ pub struct Stored {
     pub has_secret: bool,
     /// The directory of which this one is a copy, if that still has the same member.
     pub original: Option<PathBuf>,
-    /// True if the files are of version 0.3.0 or older. The database may still show that otherwise.
-    pub is_too_old: bool,
 }
 
 /// The state of a data directory. **A damaged directory never counts as an empty one.**
@@ -87,7 +82,7 @@ pub enum PeerHistory {
     OneMachine,
     /// Some peers ran on other machines.
     SeveralMachines,
-    /// It has peers, but has not saved their addresses, as with a node list in version 0.4.0.
+    /// It has peers, but has not saved their addresses.
     NotSaved,
     /// There is no member, or its files do not tell.
     Unknown,
@@ -116,15 +111,11 @@ pub fn inspect(dir: &Path) -> Stored {
         Err(error @ DataDirError::Corrupt { .. }) => StoredSettings::Corrupt(error.to_string()),
         Err(_) => StoredSettings::Unreadable,
     };
-    let is_too_old = data.identity().is_some_and(|identity| identity.format < FORMAT_PREVIOUS)
-        || matches!(&settings, StoredSettings::Readable(saved) if saved.lacks_restrictions())
-        || OLD_PROTECTION_FILES.iter().any(|file| dir.join(file).exists());
     Stored {
         dir: dir.to_owned(),
         history: read_history(dir, &data, &settings),
         has_secret: dir.join(SECRET_FILE).exists(),
         original: find_original(dir, &data, &settings),
-        is_too_old,
         data,
         settings,
     }
@@ -187,7 +178,7 @@ fn read_history(dir: &Path, data: &NodeData, settings: &StoredSettings) -> PeerH
             PeerHistory::OneMachine
         };
     }
-    // Before version 0.6.0, some members saved nothing. Then only their founding tells.
+    // If a member has saved nothing, only its founding tells.
     let member = data.identity().filter(|identity| identity.cluster_uuid.is_some());
     let has_founded_alone = match load_json::<BootstrapFile>(&dir.join(BOOTSTRAP_FILE)) {
         Ok(Some(file)) => file.chosen.is_some_and(|founding| founding.founders.len() == 1),

@@ -207,10 +207,7 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
         mark_and_leak(machines, "n1", "before");
         let mut copies = vec![("n1", "before".to_owned())];
 
-        // Only 0.6.0 deserves this warning.
-        let is_0_6_0 = machines.check("n1", "stegcluster --version", 0, &[]).contains(" 0.6.0 ");
-        let text = machines.check("n1", &format!("'{new}' mark photo.jpg --for mixed"), 0, &[]);
-        assert_eq!(text.contains("lose the usage terms"), is_0_6_0, "{text}");
+        machines.check("n1", &format!("'{new}' mark photo.jpg --for mixed"), 0, &[]);
 
         machines.start_background(
             "n4",

@@ -2,12 +2,17 @@
 //! files.
 
 use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
 
 use image::imageops::FilterType;
+use serde_json::Value;
 use stegcluster_api::codec::RecordsResponse;
+use stegcluster_api::ident::FORMAT;
+use stegcluster_config::datadir::DataDir;
 use stegcluster_fixtures::known_command;
 
-use crate::support::{Cluster, command};
+use crate::support::{BINARY, Cluster, command};
 use crate::upgrade::contents;
 use crate::watermarks::{expect, expect_output};
 
@@ -115,6 +120,39 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
     (reply.status == 200).then(|| reply.json::<RecordsResponse>().records.len())
 }
 
+/// The records of a backup, byte for byte, and the ids of its keys.
+#[derive(Debug, PartialEq)]
+struct Contents {
+    records: Vec<String>,
+    keys: Vec<String>,
+}
+
+impl Contents {
+    fn parse(backup: &[u8]) -> Self {
+        let backup = str::from_utf8(backup).unwrap();
+        let lines: Vec<_> = backup.lines().map(str::to_owned).collect();
+        let [header, records @ .., _trailer] = &lines[..] else { panic!("no backup: {backup}") };
+        let header: Value = serde_json::from_str(header).unwrap();
+        let keys = serde_json::from_value(header["key_ids"].clone()).unwrap();
+        Self { records: records.to_vec(), keys }
+    }
+
+    fn of_file(path: impl AsRef<Path>) -> Self {
+        Self::parse(&fs::read(path).unwrap())
+    }
+
+    fn of_release(release: &Release) -> Self {
+        let contents = Self::of_file(release.file("backup.jsonl"));
+        assert_eq!(contents.records.len(), release.records);
+        contents
+    }
+
+    fn of_node(cluster: &Cluster, index: usize) -> Self {
+        cluster.caught_up(index);
+        Self::parse(&cluster.nodes[index].client.get("/admin/backup").unwrap().body)
+    }
+}
+
 /// Returns three stopped nodes with the data directories of `release`.
 fn unpack(release: &Release, settings: &[&str]) -> Cluster {
     let cluster = Cluster::configured(3, settings);
@@ -123,30 +161,121 @@ fn unpack(release: &Release, settings: &[&str]) -> Cluster {
     cluster
 }
 
+/// The backup that a node makes of a data directory from before 0.4.0.
+const CONVERTED: &str = "ledger-before-0.4.0.jsonl";
+const KEPT_COPY: &str = "kept-during-upgrade";
+
+/// Starts a node whose directory is from before 0.4.0. Checks the backup that it makes, and that
+/// its old files stay. Returns the contents of that backup.
+fn convert(cluster: &mut Cluster, index: usize, release: &Release) -> Contents {
+    let dir = cluster.nodes[index].data_dir.clone();
+    let mut before = contents(&dir.join("store"));
+    before.extend(contents(&dir).into_iter().filter(|(path, _)| {
+        path.parent() == Some(&dir)
+            && path.extension().is_some_and(|it| it != "txt" && it != "jsonl")
+    }));
+    cluster.start(index);
+    assert_eq!(cluster.wait_exit(index), Some(2));
+    cluster.wait_for_log(index, &format!("now in the backup {}", dir.join(CONVERTED).display()));
+    assert!(before.is_subset(&contents(&dir)), "a file of {} was modified", release.version);
+    let subdirectories =
+        fs::read_dir(&dir).unwrap().filter(|it| it.as_ref().unwrap().path().is_dir());
+    assert_eq!(subdirectories.count(), 1);
+
+    let converted = Contents::of_file(dir.join(CONVERTED));
+    let expected = Contents::of_release(release);
+    let (committed, journal) = converted.records.split_at(release.records);
+    assert_eq!((committed, &converted.keys), (&expected.records[..], &expected.keys));
+    // Only n3 has a record in its journal.
+    assert_eq!(journal.len(), usize::from(index == 2));
+    assert!(journal.iter().all(|record| record.contains(r#""for":"solo""#)), "{journal:?}");
+    converted
+}
+
 #[test]
-fn data_directories_before_0_4_0_are_refused_and_untouched() {
-    const REMEDY: &str = "with version 0.4.0, and make a backup";
+fn data_directories_before_0_4_0_become_backups_with_every_record() {
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         return;
     }
     for release in [V0_1_0, V0_2_0, V0_3_0] {
-        let mut cluster = unpack(&release, &[]);
-        // Only n3 has a record in its journal.
-        for index in [0, 2] {
-            let dir = cluster.nodes[index].data_dir.clone();
-            let before = contents(&dir);
-            cluster.start(index);
-            assert_eq!(cluster.wait_exit(index), Some(2));
-            cluster.wait_for_log(index, REMEDY);
-            for flag in ["--majority-is-lost", "--accept-corruption"] {
-                let args = ["recover", flag, "--data-dir", dir.to_str().unwrap()].map(String::from);
-                let output = command(&args).output().unwrap();
-                assert!(!output.status.success(), "{output:?}");
-                assert!(String::from_utf8_lossy(&output.stderr).contains(REMEDY), "{output:?}");
+        let mut old = unpack(&release, &[]);
+        let dir = old.nodes[0].data_dir.clone();
+        let before = contents(&dir);
+        let args = ["recover", "--dry-run", "--data-dir", dir.to_str().unwrap()].map(String::from);
+        let output = command(&args).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("Start its node once"),
+            "{output:?}"
+        );
+        assert!(!output.status.success() && contents(&dir) == before);
+
+        let [_, _, with_journal] = [0, 1, 2].map(|index| convert(&mut old, index, &release));
+        let backups: Vec<_> =
+            old.nodes.iter().map(|node| fs::read(node.data_dir.join(CONVERTED)).unwrap()).collect();
+        drop(old);
+        let cluster = Cluster::formed(1, &[]);
+        let file = cluster.dir().join(CONVERTED);
+        for backup in backups {
+            fs::write(&file, backup).unwrap();
+            expect(&cluster, 0, &["backup", "restore", file.to_str().unwrap()]);
+        }
+        assert_eq!(Contents::of_node(&cluster, 0).records, with_journal.records);
+        assert_copies_trace(&cluster, &release);
+    }
+}
+
+/// Runs n3 on a fresh copy of its directory, and kills it at each call that orders its writes. Calls
+/// `check` after each kill. The node's port is taken, so it exits after the upgrade.
+fn kill_at_each_step(release: &Release, check: impl Fn(&mut Cluster)) {
+    let may_trace = known_command("strace").args(["--output=/dev/null", "true"]).status();
+    if !may_trace.unwrap().success() {
+        return stegcluster_fixtures::skip("strace may not trace a process here");
+    }
+    let mut kills = 0;
+    for call in ["fsync", "/^mkdir", "/^rename", "linkat", "unlinkat"] {
+        for number in 1.. {
+            let mut cluster = unpack(release, &[]);
+            let port = TcpListener::bind(("127.0.0.1", cluster.nodes[2].raft_port)).unwrap();
+            let trace = format!("--trace={call}");
+            let inject = format!("--inject={call}:signal=KILL:when={number}");
+            cluster.start_with(2, &["strace", "--output=/dev/null", &trace, &inject, BINARY]);
+            let code = cluster.wait_exit(2);
+            if code == Some(2) {
+                break;
             }
-            assert!(contents(&dir) == before, "a directory of {} was modified", release.version);
+            assert_eq!(code, None, "not killed at {call} {number}");
+            kills += 1;
+            drop(port);
+            check(&mut cluster);
         }
     }
+    assert!(kills >= 20, "only {kills} kills");
+}
+
+#[test]
+fn conversion_that_is_killed_at_any_step_finishes_at_the_next_start() {
+    if stegcluster_fixtures::has_tools(&["tar", "gzip", "strace"]) {
+        kill_at_each_step(&V0_1_0, |cluster| drop(convert(cluster, 2, &V0_1_0)));
+    }
+}
+
+#[test]
+fn upgrade_that_is_killed_at_any_step_finishes_at_the_next_start() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip", "strace"]) {
+        return;
+    }
+    kill_at_each_step(&V0_4_0, |cluster| {
+        // Without a quorum, the node has only its own data, and keeps the copy.
+        cluster.start(2);
+        let dir = cluster.nodes[2].data_dir.clone();
+        let backup = cluster.wait("n3 serves its ledger", |cluster| {
+            let reply = cluster.nodes[2].client.get("/admin/backup?consistency=stale").ok()?;
+            (reply.status == 200).then_some(reply.body)
+        });
+        assert_eq!(Contents::parse(&backup), Contents::of_release(&V0_4_0));
+        let format = |dir: &Path| DataDir::peek(dir).unwrap().unwrap().format;
+        assert_eq!((format(&dir), format(&dir.join(KEPT_COPY))), (FORMAT, 4));
+    });
 }
 
 #[test]
@@ -161,7 +290,10 @@ fn check_data_directories(release: &Release) {
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     for index in 0..3 {
-        assert_eq!(cluster.caught_up(index).len(), release.records);
+        assert_eq!(Contents::of_node(&cluster, index), Contents::of_release(release));
+        let dir = &cluster.nodes[index].data_dir;
+        assert_eq!(DataDir::peek(dir).unwrap().unwrap().format, FORMAT);
+        cluster.wait("the copy is deleted", |_| (!dir.join(KEPT_COPY).exists()).then_some(()));
         let log = cluster.nodes[index].log();
         assert!(!log.contains("quarantine"), "{log}");
     }
@@ -170,7 +302,8 @@ fn check_data_directories(release: &Release) {
     // A new record continues the old chain.
     let out = cluster.dir().join("copies").display().to_string();
     let mark = ["mark", &release.file("original.jpg"), "--for", "dora", "--out", &out, "--json"];
-    expect_output(&cluster, &mark, 0, r#""options":{"format":"auto"}"#);
+    let marked = expect_output(&cluster, &mark, 0, r#""options":{"format":"auto"}"#);
+    assert!(marked.contains("pixel_digest"), "{marked}");
     let backup = cluster.dir().join("new.jsonl").display().to_string();
     expect(&cluster, 0, &["backup", "create", "--out", &backup]);
     verify(release, &backup);
@@ -185,7 +318,7 @@ fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
     let secret = V0_7_0.file("cluster.secret");
     let trace = ["trace", &release.file("anna.jpg"), "--original", &V0_7_0.file("original.jpg")];
     let assert_traces = |cluster: &Cluster| {
-        assert_eq!(record_count(cluster, 0), Some(release.records));
+        assert_eq!(Contents::of_node(cluster, 0).records, Contents::of_release(release).records);
         expect_output(cluster, &[&trace[..], &["--json"]].concat(), 0, r#""named":true"#);
     };
     let mut cluster = unpack(release, &[&format!("secret_file={secret}")]);
@@ -220,6 +353,9 @@ fn check_backup(release: &Release) {
     let restore =
         ["backup", "restore", &backup, "--cluster-secret-file", &release.file("cluster.secret")];
     expect_output(&cluster, &restore, 0, "as in the backup");
+    let (restored, expected) = (Contents::of_node(&cluster, 0), Contents::of_release(release));
+    assert_eq!(restored.records, expected.records);
+    assert!(expected.keys.iter().all(|key| restored.keys.contains(key)));
     assert_copies_trace(&cluster, release);
 
     // A repeated run adds no record, even if the old record has no options to compare with.

@@ -217,6 +217,7 @@ impl Client {
             all.push(("authorization", authorization.clone()));
         } else if !headers.iter().any(|(name, _)| *name == "authorization")
             && (path.starts_with("/admin/") || path.starts_with("/api/"))
+            && path != "/api/v1/status"
             && let Some(dir) = &self.data_dir
         {
             let mut last_token = self.last_token.lock();

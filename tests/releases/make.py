@@ -18,7 +18,7 @@ From 0.7.0 on, also:
     copied-secret/  data.tar.gz and backup.jsonl of three nodes whose secret file was a copy of cluster.secret,
                     and one of their copies, anna.jpg
 
-Up to 0.3.0, the journal of n3 has one more record. Those data directories test that a node refuses them.
+Up to 0.3.0, the journal of n3 has one more record. It is a copy for `solo`, which backup.jsonl lacks.
 """
 
 import os

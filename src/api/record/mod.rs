@@ -21,7 +21,7 @@ pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
 /// The first format in which a watermark has the fields `signal` and `options`.
 const FORMAT_WITH_OPTIONS: u32 = 4;
 /// The first format in which a watermark has the field `pixel_digest`.
-pub const FORMAT_WITH_PIXEL_DIGEST: u32 = 5;
+const FORMAT_WITH_PIXEL_DIGEST: u32 = 5;
 /// Longest thumbnail, in characters of base64.
 const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
 /// Records do not tell smaller secrets apart by their size.

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::ident::{ClusterUuid, FORMAT, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir, DataDirError, SECRET_FILE, load_json};
 use stegcluster_platform::auth::SecretText;
@@ -84,10 +84,6 @@ struct FounderState {
     /// The founders that have not connected with the secret yet. Only they can fetch it.
     #[serde(default)]
     pending: BTreeSet<RaftId>,
-    /// False if the file may be of version 0.5.0, whose nodes with certificates ignored the secret
-    /// in it.
-    #[serde(default)]
-    uses_secret: bool,
 }
 
 /// Finds or forms a cluster: see [`Bootstrap::run`]. Clones share their state.
@@ -160,15 +156,6 @@ fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
     load_json::<FounderState>(&data_dir.join(BOOTSTRAP_FILE)).ok()??.chosen
 }
 
-/// Returns true if the cluster is known to have used the secret of its bootstrap config. Blocks on
-/// the disk.
-pub fn has_used_stored_secret(data_dir: &Path) -> bool {
-    matches!(
-        load_json(&data_dir.join(BOOTSTRAP_FILE)),
-        Ok(Some(FounderState { uses_secret: true, .. }))
-    )
-}
-
 /// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the
 /// disk.
 pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
@@ -191,12 +178,8 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
     };
     let secret = stored_secret(datadir.path()).unwrap_or_default();
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
-    let uses_secret = datadir.path().join(SECRET_FILE).exists();
-    datadir
-        .save(BOOTSTRAP_FILE, &FounderState { chosen, pending: BTreeSet::new(), uses_secret })?;
+    datadir.save(BOOTSTRAP_FILE, &FounderState { chosen, pending: BTreeSet::new() })?;
     identity.cluster_uuid = Some(cluster);
-    // The recovered ledger has a membership table.
-    identity.format = FORMAT;
     datadir.save_identity(&identity)?;
     Ok(cluster)
 }

@@ -60,7 +60,6 @@ impl<'a> Applier<'a> {
                 }
                 Ok(Outcome::Membership)
             }
-            Command::Assign(_) | Command::Retire { .. } => Ok(Outcome::Membership),
             Command::AddWatermarkKey { key } => {
                 if !self.state.watermark_keys.contains(&key) {
                     self.state.watermark_keys.push(key);
@@ -219,19 +218,6 @@ pub(crate) mod tests {
         let (batch, _) = applier.finish().unwrap();
         store.write(batch, WriteDurability::Synced).unwrap();
         outcomes
-    }
-
-    #[test]
-    fn old_membership_changes_are_passed_on_unchanged_and_have_no_effect() {
-        let log = serde_json::json!([
-            {"op": "assign", "name": "n4", "instance": uuid::Uuid::nil(), "min_id": 4},
-            {"op": "retire", "raft_id": 3},
-        ]);
-        let commands: Vec<Command> = serde_json::from_value(log.clone()).unwrap();
-        assert_eq!(serde_json::to_value(&commands).unwrap(), log);
-        let store = MemoryStore::default();
-        apply_all(&store, commands);
-        assert_eq!(LedgerState::load(&store).unwrap(), LedgerState::default());
     }
 
     #[test]

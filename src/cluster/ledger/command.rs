@@ -2,7 +2,7 @@
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{NodeName, RaftId, RecordId};
+use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::record::{KeyId, Record};
 
 use super::membership::{Change, Membership, MembershipTable};
@@ -42,24 +42,13 @@ pub enum Command {
         /// The transition. It has no effect if the table does not allow it.
         change: Change,
     },
-    /// Raise the cluster's data format, and begin the membership table. An older build cannot read
-    /// this entry.
+    /// Store the first membership table, and the cluster's format.
     #[display("raise the format to {version}")]
     RaiseFormat {
-        /// The newest format that all members read.
+        /// The leader's format.
         version: u32,
         /// The table as the leader had it when it proposed this entry.
         members: MembershipTable,
-    },
-    /// Has no effect. A log that began in format 3 may have this before its [`Self::RaiseFormat`].
-    /// The fields are kept for followers of version 0.4.0.
-    #[display("assign a Raft id")]
-    Assign(serde_json::Map<String, serde_json::Value>),
-    /// Like [`Self::Assign`].
-    #[display("retire member {raft_id}")]
-    Retire {
-        /// The member that left the cluster.
-        raft_id: RaftId,
     },
     /// Add a watermark key for tracing. It becomes the active key only if the ledger has no other.
     #[display("add a watermark key")]
@@ -81,13 +70,7 @@ pub enum Command {
 impl Command {
     /// Returns true if the command needs checks by the leader, so that no peer may forward it.
     pub fn is_leader_only(&self) -> bool {
-        matches!(
-            self,
-            Self::ChangeMembership { .. }
-                | Self::RaiseFormat { .. }
-                | Self::Assign(_)
-                | Self::Retire { .. }
-        )
+        matches!(self, Self::ChangeMembership { .. } | Self::RaiseFormat { .. })
     }
 }
 

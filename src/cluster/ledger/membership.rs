@@ -28,7 +28,8 @@ use stegcluster_platform::auth::{InvitationId, InvitationTerms};
 pub enum Membership {
     /// An operator lets a node with this name join.
     Invited {
-        /// True if the table had no entry for the name. Only version 0.4.0 reads this.
+        /// True if the table had no entry for the name. It counts in the comparison of
+        /// [`MembershipTable::apply`], so all replicas must derive it alike.
         is_new: bool,
         /// The invitation whose holder gets the cluster secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,8 +45,7 @@ pub enum Membership {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         invitation: Option<InvitationTerms>,
     },
-    /// The log of an upgraded cluster may still have `leaving`.
-    #[serde(alias = "leaving")]
+    /// The name is barred until an operator admits it again.
     Removed,
 }
 
@@ -68,8 +68,8 @@ impl Membership {
         matches!(self, Self::Invited { invitation: Some(terms), .. } if terms.is_expired())
     }
 
-    /// Returns the entry as every version compares it: without the invitation of an active node.
-    fn in_every_version(self) -> Self {
+    /// Returns the entry without the invitation of an active node.
+    fn without_invitation_of_member(self) -> Self {
         match self {
             Self::Active { raft_id, instance, .. } => Self::active(raft_id, instance),
             Self::Invited { .. } | Self::Removed => self,
@@ -101,8 +101,7 @@ pub enum Change {
         /// The id of the data directory that joins.
         instance: InstanceUuid,
     },
-    /// The log of an upgraded cluster may still have `leave`.
-    #[serde(alias = "leave")]
+    /// Removes the node, or withdraws its invitation.
     Remove,
 }
 
@@ -222,9 +221,9 @@ impl MembershipTable {
     /// Applies `change`, if the table allows it and the entry of `name` is still `expected`. The
     /// comparison keeps a decision from taking effect after its reasons have changed.
     pub fn apply(&mut self, name: NodeName, expected: Option<Membership>, change: Change) {
-        // All nodes must come to the same result.
-        let [actual, expected] =
-            [self.get(&name), expected].map(|entry| entry.map(Membership::in_every_version));
+        // Stored logs rely on this comparison: a replay must come to the same result.
+        let [actual, expected] = [self.get(&name), expected]
+            .map(|entry| entry.map(Membership::without_invitation_of_member));
         if actual != expected {
             return;
         }
@@ -287,7 +286,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn invitation_of_a_member_does_not_stop_a_change_from_an_older_leader() {
+    fn invitation_of_a_member_does_not_stop_a_change() {
         let mut table = founded(3);
         let expected = table.get(&name(3));
         let terms = InvitationTerms { id: InvitationId(1), expires_at_ms: 0 };
@@ -363,14 +362,6 @@ pub(crate) mod tests {
         let mut table = founded(2);
         change(&mut table, 1, Change::Remove);
         assert_eq!(table.after(&name(2), Change::Remove), Err(ChangeError::LastMember(name(2))));
-    }
-
-    #[test]
-    fn removal_in_an_old_log_is_read() {
-        let leave: Change = serde_json::from_str(r#"{"change":"leave"}"#).unwrap();
-        assert_eq!(leave, Change::Remove);
-        let leaving = serde_json::from_str::<Membership>(r#"{"state":"leaving","raft_id":3}"#);
-        assert_eq!(leaving.unwrap(), Membership::Removed);
     }
 
     #[test]

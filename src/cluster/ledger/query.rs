@@ -95,11 +95,6 @@ impl Ledger {
         self.read(|view, state| test_runs::counts(view, state.generation))
     }
 
-    /// Returns the cluster's data format version, which every member supports.
-    pub fn format(&self) -> Result<u32, StoreError> {
-        self.read(|_, state| Ok(state.format()))
-    }
-
     /// Returns true if somebody could now join with an invitation.
     pub fn has_open_invitation(&self) -> Result<bool, StoreError> {
         let table = LedgerState::load(&*self.store)?.members;

@@ -1,9 +1,7 @@
 //! The ledger's metadata: the head of the hash chain, the members and the watermark keys.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{FORMAT_PREVIOUS, InstanceUuid, RaftId};
+use stegcluster_api::ident::RaftId;
 
 use super::chain::{ChainHead, head_at};
 use super::membership::{Membership, MembershipTable};
@@ -31,21 +29,21 @@ pub struct LedgerState {
     /// `None` until the first leader has stored it. Read it through [`Self::table`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) members: Option<MembershipTable>,
-    /// Unused, but version 0.4.0 requires it.
+    /// Always 0. The format requires it.
     pub(super) next_raft_id: RaftId,
-    /// Empty since format 4, but version 0.4.0 requires it.
-    pub(super) assigned: BTreeMap<InstanceUuid, serde_json::Value>,
-    /// Empty since format 4.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) retired: BTreeSet<RaftId>,
-    /// The cluster's data format version, which every member supports. 0 until a leader has
-    /// stored the membership table.
+    /// Always empty. The format requires it.
+    pub(super) assigned: EmptyObject,
+    /// The format with which a leader has stored the membership table. 0 until then.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
     /// The first key is active: new watermarks use it. The others are retired, and only trace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watermark_keys: Vec<WatermarkKey>,
 }
+
+/// The JSON value `{}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct EmptyObject {}
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
 fn is_zero(version: &u32) -> bool {
@@ -73,23 +71,10 @@ impl LedgerState {
         table
     }
 
-    /// Returns true if the lists of format 3 have entries, which [`Self::table`] ignores.
-    pub(crate) fn has_old_lists(&self) -> bool {
-        !self.assigned.is_empty() || !self.retired.is_empty()
-    }
-
-    /// Returns the format that the nodes write.
-    pub fn format(&self) -> u32 {
-        self.version.max(FORMAT_PREVIOUS)
-    }
-
-    /// Raises the format to `version`, and replaces the lists of format 3 with `members`.
+    /// Raises the format to `version`, and stores `members`.
     pub fn raise_format(&mut self, version: u32, members: MembershipTable) {
         self.version = self.version.max(version);
         self.members = Some(members);
-        self.next_raft_id = RaftId::default();
-        self.assigned.clear();
-        self.retired.clear();
     }
 
     /// Returns true if this ledger begins with the records of a ledger that has this `head`.

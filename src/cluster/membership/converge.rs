@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
+use stegcluster_api::ident::{NodeName, RaftId};
 
-use super::table_changes::{Members, MembersError, NodeReports, next_format};
+use super::table_changes::{Members, MembersError, NodeReports};
 use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
 use crate::raft::{ConfigChange, Consensus};
 use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
@@ -192,8 +192,7 @@ fn promote(
     Some(Step::Configure(ConfigChange::SetVoters(enlarged)))
 }
 
-/// Takes the next step whenever this node leads, and raises the format once all members can read
-/// the new one. Runs until Raft stops.
+/// Takes the next step whenever this node leads. Runs until Raft stops.
 ///
 /// # Cancel safety
 /// Safe: the next leader continues from the table and the configuration.
@@ -227,9 +226,8 @@ pub async fn converge(members: Members, consensus: Consensus) {
             located: consensus.located_members(),
             reports: reports.borrow_and_update().clone(),
         };
-        let can_raise_format = next_format(&consensus).is_some();
 
-        if can_raise_format || next_step(&table, &config, &best_case).is_some() {
+        if !consensus.has_stored_table() || next_step(&table, &config, &best_case).is_some() {
             let cause = match take_step(&members).await {
                 Ok(Progress::Stepped) => {
                     attempts = 0;
@@ -242,7 +240,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
             if attempts == STALLED_ATTEMPTS {
                 tracing::warn!(cause, "a membership change is waiting; see stegcluster status");
             }
-        } else if *consensus.formats().borrow() >= FORMAT {
+        } else {
             attempts = 0;
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
@@ -267,7 +265,7 @@ enum Progress {
 
 async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     let consensus = members.leader().await?;
-    members.raise_format(consensus).await?;
+    members.store_table(consensus).await?;
     let view = consensus.view();
     let responding = consensus.responding(view.members.iter()).await;
     let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
+use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::{Invitation, InvitationTerms};
 use stegcluster_platform::clock::Instant;
@@ -20,9 +20,6 @@ use crate::view::{Member, majority};
 /// without the request.
 pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a member's advertised format is trusted. After that, the member may have restarted with
-/// an older binary.
-const FORMAT_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// Why a membership change failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -195,8 +192,7 @@ impl Members {
         if expected == Some(wanted) {
             return Ok(wanted);
         }
-        // The ledger stores its table with its first format.
-        self.raise_format(consensus).await?;
+        self.store_table(consensus).await?;
         consensus
             .propose(Command::ChangeMembership { name: name.clone(), expected, change })
             .await?;
@@ -211,29 +207,14 @@ impl Members {
         Ok(membership)
     }
 
-    /// Raises the cluster's format to the newest one that all members read. The caller has used
-    /// [`Self::leader`].
-    pub(super) async fn raise_format(&self, consensus: &Consensus) -> Result<(), MembersError> {
-        let Some(version) = next_format(consensus) else { return Ok(()) };
-        let members = MembershipTable::clone(&consensus.table());
-        consensus.propose(Command::RaiseFormat { version, members }).await?;
+    /// Makes the ledger store its membership table and its format, unless it has done so. The caller
+    /// has used [`Self::leader`].
+    pub(super) async fn store_table(&self, consensus: &Consensus) -> Result<(), MembersError> {
+        if !consensus.has_stored_table() {
+            let members = MembershipTable::clone(&consensus.table());
+            consensus.propose(Command::RaiseFormat { version: FORMAT, members }).await?;
+        }
         Ok(())
-    }
-}
-
-/// Returns the newest format that all members read, if the ledger has an older one.
-pub(super) fn next_format(consensus: &Consensus) -> Option<u32> {
-    let view = consensus.view();
-    let others = view.members.iter().filter(|member| member.raft_id != consensus.me());
-    let common = others.map(|member| newest_format(consensus, member)).fold(FORMAT, u32::min);
-    if common > *consensus.formats().borrow() { Some(common) } else { None }
-}
-
-/// Returns the newest format that `member` certainly reads.
-fn newest_format(consensus: &Consensus, member: &Member) -> u32 {
-    match consensus.links().peer_version(&member.raft_addr) {
-        Some(version) if version.at.elapsed() < FORMAT_AGE_MAX => version.newest,
-        Some(_) | None => FORMAT_PREVIOUS,
     }
 }
 

@@ -217,9 +217,6 @@ impl Link {
         if path == PROBE || path == CHECK {
             self.record_round_trip(sent);
         }
-        if let Some(newest) = envelope::newest_format(response.headers()) {
-            self.links.record_version(&self.addr, newest);
-        }
         let connection = Arc::new(Mutex::new(Some((key, connection))));
         let pooled = PooledConnection { connection, is_reusable };
         response.extensions_mut().insert(pooled);

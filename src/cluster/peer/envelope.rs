@@ -1,21 +1,19 @@
 //! The envelope of every message between nodes: sender, cluster, wire format, checksum. Begin with
 //! [`LocalPeer::write_envelope`] and [`LocalPeer::read_envelope`].
 //!
-//! A node writes its messages in the format of the previous release until all members are
-//! upgraded. It also announces the newest format that it reads, in every message and
-//! response.
+//! Two headers give the oldest and the newest format that the sender speaks. This node speaks only
+//! [`FORMAT`], and accepts a peer whose range includes it.
 //!
 //! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
 //! ten thousand, and does not cover corruption in memory.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use http::header::HeaderValue;
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, NodeName, RaftId};
 use stegcluster_platform::auth::KeyKind;
 
 const FROM: &str = "x-stegcluster-from";
@@ -23,7 +21,6 @@ const CLUSTER: &str = "x-stegcluster-cluster";
 const MEMBER: &str = "x-stegcluster-member";
 const TO: &str = "x-stegcluster-to";
 const WIRE: &str = "x-stegcluster-wire";
-
 const WIRE_NEWEST: &str = "x-stegcluster-wire-newest";
 const CRC: &str = "x-stegcluster-crc32";
 
@@ -32,19 +29,12 @@ const CRC: &str = "x-stegcluster-crc32";
 pub struct LocalPeer {
     name: NodeName,
     member: Arc<OnceLock<(ClusterUuid, RaftId)>>,
-    /// The format that this node writes, and that a peer must read.
-    format: Arc<AtomicU32>,
 }
 
 impl LocalPeer {
     /// Creates the identity of a node that has no cluster yet.
     pub fn new(name: NodeName) -> Self {
-        Self { name, member: Arc::default(), format: Arc::new(FORMAT_PREVIOUS.into()) }
-    }
-
-    /// Ends all exchanges with peers that do not read `format`.
-    pub fn require_format(&self, format: u32) {
-        self.format.store(format, Ordering::Relaxed);
+        Self { name, member: Arc::default() }
     }
 
     /// Returns this node's name.
@@ -69,7 +59,7 @@ impl LocalPeer {
 
     /// Writes the envelope of a message. If `to` is given, any other member rejects the message.
     pub fn write_envelope(&self, headers: &mut HeaderMap, to: Option<RaftId>) {
-        headers.insert(WIRE, HeaderValue::from(self.format.load(Ordering::Relaxed)));
+        headers.insert(WIRE, HeaderValue::from(FORMAT));
         self.announce(headers);
         if let Ok(name) = HeaderValue::from_str(self.name.as_str()) {
             headers.insert(FROM, name);
@@ -91,11 +81,9 @@ impl LocalPeer {
         let (Some(wire), Some(from)) = (wire, text(FROM).and_then(|from| from.parse().ok())) else {
             return Err(EnvelopeError::NotAPeer);
         };
-        if !(FORMAT_PREVIOUS..=FORMAT).contains(&wire) {
+        let newest = text(WIRE_NEWEST).and_then(|newest| newest.parse().ok()).unwrap_or(wire);
+        if !(wire..=newest).contains(&FORMAT) {
             return Err(EnvelopeError::WireFormat { from, theirs: wire });
-        }
-        if newest_format(headers).unwrap_or(wire) < self.format.load(Ordering::Relaxed) {
-            return Err(EnvelopeError::Outdated { from });
         }
         let crc = get_checksum(headers);
         let theirs = match text(CLUSTER) {
@@ -129,12 +117,6 @@ impl LocalPeer {
             }),
         }
     }
-}
-
-/// Returns the newest wire format that `headers` announce.
-pub fn newest_format(headers: &HeaderMap) -> Option<u32> {
-    let text = headers.get(WIRE_NEWEST).and_then(|value| value.to_str().ok());
-    text.and_then(|text| text.parse().ok())
 }
 
 /// Sets the header with the body's CRC-32.
@@ -182,15 +164,11 @@ pub enum EnvelopeError {
     #[error("this is a Raft port, for peers only; clients use the client port")]
     NotAPeer,
     #[error(
-        "{from} writes wire format {theirs}, and this node, stegcluster {}, works only with the \
-         previous release and the next one; see \"Upgrade\" in operate.md",
+        "{from} writes wire format {theirs}, and this node, stegcluster {}, speaks only format \
+         {FORMAT}; see \"Upgrade\" in operate.md",
         env!("CARGO_PKG_VERSION")
     )]
     WireFormat { from: NodeName, theirs: u32 },
-    #[error(
-        "{from} cannot read the records of this cluster; upgrade it to the version of the members"
-    )]
-    Outdated { from: NodeName },
     #[error(
         "{from} sent this to member {to}, but this node is another member: an address has \
          changed, or its disk was wiped"
@@ -243,7 +221,9 @@ mod tests {
     fn only_a_peer_that_shares_a_format_is_accepted() {
         for (wire, newest, is_accepted) in [
             (3, None, false),
-            (3, Some(4), false),
+            (4, Some(4), false),
+            (4, Some(FORMAT), true),
+            (FORMAT, Some(FORMAT), true),
             (FORMAT, Some(FORMAT + 1), true),
             (FORMAT + 1, Some(FORMAT + 2), false),
         ] {
@@ -257,19 +237,6 @@ mod tests {
             let rejection = EnvelopeError::WireFormat { from: "n2".parse().unwrap(), theirs: wire };
             assert_eq!(result.err(), if is_accepted { None } else { Some(rejection) });
         }
-    }
-
-    #[test]
-    fn previous_release_is_shut_out_once_the_format_is_raised() {
-        let node = sender("n1", None);
-        let mut upgraded = HeaderMap::new();
-        sender("n2", None).write_envelope(&mut upgraded, None);
-        let mut old = upgraded.clone();
-        old.insert(WIRE_NEWEST, FORMAT_PREVIOUS.into());
-        assert!(node.read_envelope(&old).is_ok());
-        node.require_format(FORMAT);
-        assert!(matches!(node.read_envelope(&old), Err(EnvelopeError::Outdated { .. })));
-        assert!(node.read_envelope(&upgraded).is_ok());
     }
 
     #[test]

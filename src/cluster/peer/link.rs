@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::auth::{ClusterSecret, PeerAuth, SecretText};
-use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::broadcast;
@@ -44,7 +43,6 @@ pub struct LinkPool {
     resets: broadcast::Sender<String>,
     traffic: TrafficCounters,
     history: HistoryRecorder,
-    versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
     /// Stays empty unless the messages are logged.
     unanswered: Unanswered,
     /// By Raft address. `timeouts` has the methods.
@@ -57,15 +55,6 @@ pub(super) struct PeerRoundTrips {
     pub estimator: RoundTripEstimator,
     /// A probe on [`Lane::Measurement`] is in flight.
     pub is_measuring: bool,
-}
-
-/// The wire format that a peer announced in its last response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PeerVersion {
-    /// The newest wire format that the peer reads.
-    pub newest: u32,
-    /// When the response arrived.
-    pub at: Instant,
 }
 
 impl LinkPool {
@@ -82,7 +71,6 @@ impl LinkPool {
             addresses: PeerAddresses::default(),
             idle,
             resets: broadcast::Sender::new(RESETS_MAX),
-            versions: Arc::default(),
             unanswered: Unanswered::default(),
             round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
@@ -134,20 +122,6 @@ impl LinkPool {
     /// Returns the addresses of this node and of the members.
     pub fn addresses(&self) -> &PeerAddresses {
         &self.addresses
-    }
-
-    /// Returns the version of the peer at `addr`, or `None` if it has never responded.
-    pub fn peer_version(&self, addr: &str) -> Option<PeerVersion> {
-        self.versions.lock().get(addr).copied()
-    }
-
-    pub(super) fn record_version(&self, addr: &str, newest: u32) {
-        let version = PeerVersion { newest, at: clock::now() };
-        let mut all = self.versions.lock();
-        match all.get_mut(addr) {
-            Some(known) => *known = version,
-            None => drop(all.insert(addr.to_owned(), version)),
-        }
     }
 
     /// Returns this node's identity.
@@ -338,29 +312,5 @@ impl Link {
     /// Returns [`PeerError::Malformed`] for this peer.
     pub fn malformed(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Malformed { peer: self.addr().to_owned(), cause: cause.to_string() }
-    }
-}
-
-#[cfg(test)]
-#[cfg(not(feature = "simulation"))]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::peer::routes::{Access, Routes};
-    use crate::peer::testing;
-
-    #[tokio::test]
-    async fn response_announces_the_newest_format_of_the_peer() {
-        let rt = RaftRt::new(tokio::runtime::Handle::current());
-        let mut routes = Routes::default();
-        routes.json("/double", Access::Joiners, |_, n: u64| async move { Ok(2 * n) });
-        let (addr, _stop) =
-            testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
-        assert!(links.peer_version(&addr).is_none());
-        let link = links.to(addr.clone(), Lane::Service);
-        assert_eq!(link.call::<_, u64>("/double", &4, Duration::from_secs(60)).await.unwrap(), 8);
-        assert_eq!(links.peer_version(&addr).unwrap().newest, stegcluster_api::ident::FORMAT);
     }
 }

@@ -23,7 +23,7 @@ const LAG_MAX: u64 = 300;
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One change of Raft's configuration. Adding or removing one voter takes one log entry (Raft
-/// dissertation, section 4.1). Only a log of version 0.2.0 can end in a joint configuration.
+/// dissertation, section 4.1).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
     /// Adds the node as a learner, or updates its addresses.

@@ -56,7 +56,7 @@ pub use rpc::{ConsensusCell, mount, mount_checks};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
-use stegcluster_api::ident::{ClusterUuid, LogPosition, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, LogPosition, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
 use stegcluster_config::{Contact, SnapshotConfig, Timings};
 use stegcluster_platform::clock;
@@ -334,9 +334,9 @@ impl Consensus {
         self.membership.table.subscribe()
     }
 
-    /// Subscribes to the format that the local ledger has stored. It is 0 in a new ledger.
-    pub fn formats(&self) -> watch::Receiver<u32> {
-        self.membership.format.subscribe()
+    /// Returns false until a leader has stored the membership table and [`FORMAT`] in the ledger.
+    pub fn has_stored_table(&self) -> bool {
+        *self.membership.format.borrow() >= FORMAT
     }
 
     /// Returns what the local membership table says about this node.

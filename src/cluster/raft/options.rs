@@ -34,7 +34,7 @@ pub fn options(
         // Tolerate a follower whose log shrinks. This happens when a virtual machine is restored
         // from a memory snapshot and responds before the rollback is detected.
         allow_log_reversion: Some(true),
-        // The pause before an unreachable peer is tried again. The default of up to a second would
+        // The pause before an unreachable peer is tried again. openraft's default would
         // delay a returning node.
         backoff: Some("20ms ...20ms".to_owned()),
         max_payload_entries: 1024,

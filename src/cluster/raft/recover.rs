@@ -17,7 +17,6 @@ use super::members::to_node;
 use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, StoredMembership, Vote, position};
 use super::view::members_of;
-use crate::ledger::Command;
 use crate::ledger::apply::Applier;
 use crate::ledger::state::LedgerState;
 use crate::store::{Batch, Column, Reader, StoreError, load};
@@ -92,16 +91,6 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
     })
 }
 
-/// Returns true if the members still depend on the commands of format 3, which this version
-/// ignores.
-pub fn has_old_membership(reader: &dyn Reader) -> Result<bool, StoreError> {
-    let stored = load_state(reader)?;
-    let is_old = |entry: &Entry| {
-        matches!(entry.payload, EntryPayload::Normal(Command::Assign(_) | Command::Retire { .. }))
-    };
-    Ok(stored.state.has_old_lists() || stored.unapplied.iter().any(is_old))
-}
-
 /// Returns the changes that apply every entry of the log and make `me` the only member. The caller
 /// must write them as one synced batch. The saved vote stays, so that no term is used twice.
 pub fn rewrite(reader: &dyn Reader, me: &Member) -> Result<Batch, StoreError> {
@@ -155,6 +144,7 @@ mod tests {
     use stegcluster_api::ident::RaftId;
 
     use super::*;
+    use crate::ledger::Command;
     use crate::ledger::membership::tests::{join, name};
     use crate::ledger::query::Ledger;
     use crate::store::{MemoryStore, Store, WriteDurability};

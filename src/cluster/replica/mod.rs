@@ -6,7 +6,6 @@ mod leadership;
 mod own_address;
 mod state;
 mod test_runs;
-mod version;
 mod watchdog;
 
 use std::sync::Arc;
@@ -378,7 +377,6 @@ impl Replica {
         // The state depends on both, and the first views came before Raft was in the cell.
         self.views.send_modify(|_| {});
         self.rt.spawn_until_stop("first election", consensus.clone().start_first_election());
-        self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
         let watching = self.bootstrap.clone().watch_pending_founders(consensus.clone());
         self.rt.spawn_until_stop("pending founders", watching);
         let converging = membership::converge(self.members.clone(), consensus.clone());

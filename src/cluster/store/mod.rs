@@ -84,7 +84,7 @@ pub enum Column {
     Meta,
     /// Ledger records, and their index by digest.
     Ledger,
-    /// Unused, but version 0.4.0 requires it. A node refuses a store that still has records here.
+    /// Unused. The format requires it, and the server's `old_data` reads what is left here.
     Journal,
 }
 

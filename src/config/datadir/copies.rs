@@ -21,7 +21,7 @@ const COPIES_FILE: &str = "copies.txt";
 /// The name of a copy is that of its data directory, one of these, and a Unix time in seconds.
 const RECOVER_INFIX: &str = ".before-recover-";
 /// A copy has this extension until it is whole.
-const UNFINISHED: &str = "unfinished";
+pub const UNFINISHED: &str = "unfinished";
 /// Separates a directory's former name from the time at which `start-over` set it aside.
 pub const START_OVER_INFIX: &str = ".old-";
 

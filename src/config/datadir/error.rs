@@ -41,14 +41,6 @@ pub enum DataDirError {
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error(
-        "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
-         with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
-         version with an empty --data-dir, and run `stegcluster backup restore`; see \"Upgrade from a version before \
-         0.6.0\" in CHANGELOG.md",
-        path.display()
-    )]
-    OldVersion { path: PathBuf },
-    #[error(
         "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
          {owner} is no longer needed, {}",
         path.display(), Step::SetAside(NodeRef::new(owner, path))

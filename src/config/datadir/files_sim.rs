@@ -11,6 +11,7 @@ use super::error::{DataDirError, io_error};
 #[derive(Debug)]
 pub struct Lock;
 
+/// Stands in for opening and locking the directory.
 pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
     disk::check().map_err(io_error("create data directory", path))?;
     Ok(Lock)

@@ -54,7 +54,8 @@ pub(super) fn with_checksum(mut value: Value) -> Value {
     value
 }
 
-pub(super) fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<()> {
+/// Replaces a JSON file of a locked data directory, atomically and durably.
+pub fn save_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<()> {
     let path = dir.join(file);
     let encoded = serde_json::to_value(value)
         .and_then(|value| serde_json::to_vec_pretty(&with_checksum(value)));

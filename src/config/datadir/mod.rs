@@ -14,7 +14,7 @@
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
-//! | `copies.txt` | the paths of the copies that `recover` made |
+//! | `copies.txt` | the paths of the copies that `recover` or an upgrade made |
 
 mod copies;
 mod error;
@@ -36,15 +36,16 @@ use stegcluster_api::ident::{FORMAT, InstanceUuid, NodeName};
 use stegcluster_platform::clock;
 
 pub use self::copies::{
-    START_OVER_INFIX, copy, default_copy_path, is_in_a_data_dir, old_copies, set_aside,
+    START_OVER_INFIX, UNFINISHED, copy, default_copy_path, is_in_a_data_dir, old_copies, set_aside,
     set_aside_dirs,
 };
 pub use self::error::{DataDirError, is_disk_full};
 use self::error::{Result, corrupt, io_error};
+pub use self::files::lock;
 pub use self::identity::Identity;
 use self::identity::parse_identity;
-pub use self::json::load_json;
-use self::json::{load_value, save_json};
+use self::json::load_value;
+pub use self::json::{load_json, save_json};
 pub use self::names::*;
 pub use self::quarantine::QuarantinedDir;
 

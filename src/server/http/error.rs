@@ -227,7 +227,6 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         }
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
-        | ServiceError::OldFormat
         | ServiceError::Submit(SubmitError::NotReady | SubmitError::Stopped)
         | ServiceError::Admin(AdminError::NotReady(_) | AdminError::Stopped) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)

@@ -9,7 +9,7 @@ mod links;
 mod liveness;
 mod machine;
 mod non_members;
-mod old_version;
+pub mod old_data;
 pub mod preflight;
 mod readiness;
 pub mod recovery;
@@ -101,6 +101,8 @@ pub enum ServeError {
     #[error("cannot install signal handlers: {0}")]
     Signals(String),
     #[error(transparent)]
+    OldData(#[from] old_data::OldDataError),
+    #[error(transparent)]
     Node(#[from] NodeError),
 }
 
@@ -116,8 +118,8 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
+    old_data::upgrade(&config.data_dir)?;
     let stored = inspect(&config.data_dir);
-    old_version::refuse(&stored).map_err(NodeError::from)?;
     if let Some(cause) = check_corruption(&config, &stored).map_err(NodeError::from)?
         && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
     {
@@ -385,6 +387,7 @@ impl Node {
         let reload = self.credentials.clone().reload_loop(replica.clone());
         replica.rt.spawn_until_stop("credentials", reload);
         replica.rt.spawn_until_stop("settings", saved_settings::keep_current(replica.clone()));
+        replica.rt.spawn_until_stop("old data", old_data::delete_copy_later(replica.clone()));
         replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
@@ -629,19 +632,20 @@ fn check_tables(datadir: &DataDir) -> Result<(), NodeError> {
 /// Opens the database, and completes a quarantine.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
     let required = rules::required_files(&datadir.identity(), datadir.quarantine_dir().as_deref());
-    let is_current = old_version::is_current(datadir);
+    let is_new = !datadir.store().exists();
     let store =
         RocksStore::open_requiring(&datadir.store(), required).map_err(|cause| match cause {
             StoreError::Full(_) => NodeError::from_store(datadir.path(), &cause),
             cause => NodeError::Store { dir: datadir.store(), cause },
         })?;
     let store = Arc::new(WatchedStore::new(store, disk));
-    if is_current {
-        old_version::mark_checked(datadir);
+    if is_new {
+        old_data::mark_current(datadir.path());
     }
     datadir.clear_marker()?;
     // Ignore errors: the list is informational, and other code reports an unreadable disk.
-    for dir in old_copies(datadir.path()).unwrap_or_default() {
+    let copies = old_copies(datadir.path()).unwrap_or_default();
+    for dir in copies.iter().filter(|dir| !old_data::is_kept_copy(dir)) {
         tracing::warn!(
             dir = %dir.display(),
             "this directory has an old copy of the node's data. Before you delete it, see \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use stegcluster_cluster::bootstrap::{has_used_stored_secret, stored_secret};
+use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_config::datadir::{DataDirError, SECRET_FILE};
 use stegcluster_config::stored::{Damage, NodeData, Stored};
@@ -33,12 +33,9 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
         Start::Invited(invitation) => Keyring::invited(invitation),
         _ => Keyring::default(),
     };
-    // A founder whose certificate was revoked under version 0.5.0 still has that copy.
-    let is_copy_safe = config.tls.is_none() || has_used_stored_secret(&config.data_dir);
     let secret = match stored_secret(&config.data_dir) {
         None if file.exists() => Some(SecretText::read(&file)?),
-        Some(secret) if file.exists() || is_copy_safe => Some(secret),
-        _ => None,
+        stored => stored,
     };
     if let Some(secret) = secret {
         if let Err(cause) = secret.repair(&file) {

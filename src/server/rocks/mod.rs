@@ -93,18 +93,6 @@ fn missing_seq_file(path: &Path) -> StoreError {
     StoreError::corrupt("the sequence file", format!("{} is missing", path.display()))
 }
 
-/// Returns true if a version before 0.4.0 was the last to write to the store in `dir`. RocksDB
-/// saves its options at each start, and those versions did not partition their filters.
-pub(crate) fn has_old_options(dir: &Path) -> bool {
-    let files = dir.read_dir().into_iter().flatten().flatten().filter_map(|entry| {
-        let number: u64 = entry.file_name().to_str()?.strip_prefix("OPTIONS-")?.parse().ok()?;
-        Some((number, entry.path()))
-    });
-    let newest = files.max().and_then(|(_, path)| std::fs::read_to_string(path).ok());
-    // One match belongs to RocksDB's default column, which we do not use.
-    newest.is_some_and(|options| options.matches(" partition_filters=false").count() > 1)
-}
-
 /// The files that must already exist when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RequiredFiles {
@@ -246,7 +234,7 @@ impl RocksStore {
             blocks.set_block_cache(&cache);
             blocks.set_bloom_filter(10.0, false);
             blocks.set_cache_index_and_filter_blocks(true);
-            // A read then loads only the small parts that it needs. `has_old_options` relies on
+            // A read then loads only the small parts that it needs. `node::old_data` relies on
             // this.
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);

@@ -88,16 +88,12 @@ impl Service {
     /// [`stegcluster_cluster::ledger::restore`]. Safe to repeat, and to cancel.
     ///
     /// # Errors
-    /// A record is invalid or too new for a member, and none was added. Or there is no quorum,
+    /// A record is invalid, and none was added. Or there is no quorum,
     /// and a prefix of the records may be in the ledger.
     pub async fn restore(&self, mut records: Vec<Record>) -> Result<RestoreResponse> {
         self.require_lasting_ledger()?;
         records.iter().try_for_each(Record::validate)?;
         let ledger = self.ledger_view(Consistency::Linearizable).await?;
-        let format = self.read(Consistency::Stale, |ledger| ledger.format()).await?;
-        if records.iter().any(|record| record.format() > format) {
-            return Err(ServiceError::OldFormat);
-        }
         let ids: Vec<_> = records.iter().map(|record| record.id.clone()).collect();
         let prepare = move || {
             ledger.replace_retried(&mut records)?;

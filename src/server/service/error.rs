@@ -95,11 +95,6 @@ pub enum ServiceError {
     UnknownOriginal { sha256: Digest },
     #[error("an original cannot be used: {cause}")]
     UnreadableOriginal { cause: String },
-    #[error(
-        "these records have a newer format, and not every member has confirmed that it can read \
-         that format; upgrade and start all nodes"
-    )]
-    OldFormat,
     #[error("there is no record {id}")]
     RecordNotFound { id: RecordId },
     #[error("there are {count} built-in images, numbered from 0; there is no {index}")]

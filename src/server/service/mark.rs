@@ -9,8 +9,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::{
-    Commitments, FORMAT_WITH_PIXEL_DIGEST, MarkOptions, Parent, Recipient, Record, Title,
-    Watermark, WatermarkId,
+    Commitments, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
@@ -117,9 +116,6 @@ impl Service {
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let (ancestry, output) = self.find_parents_and_copy(&input, key, &index).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
-        let format = self.read(Consistency::Stale, |ledger| ledger.format()).await?;
-        let pixel_digest =
-            if format >= FORMAT_WITH_PIXEL_DIGEST { Some(pixel_digest) } else { None };
         let record = Record {
             method: Method::Mark,
             cover_bytes: input.upload.file.bytes().len() as u64,
@@ -128,7 +124,7 @@ impl Service {
             stego_sha256: output.sha256,
             by,
             pdq: output.pdq,
-            mark: Some(Watermark { pixel_digest, parents, ..output.mark }),
+            mark: Some(Watermark { pixel_digest: Some(pixel_digest), parents, ..output.mark }),
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
         self.reject_erased(&record).await?;
@@ -474,7 +470,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn original_is_known_by_its_pixels_once_all_members_read_that() {
+    async fn original_is_known_by_its_pixels_unless_the_record_lacks_their_digest() {
         let rated = |file: &[u8], stars: u8| {
             const HEADER_END: usize = 33;
             let mut rated = file[..HEADER_END].to_vec();
@@ -495,16 +491,19 @@ mod tests {
             fixture.service.trace(request).await
         };
         let photo = stegcluster_stego::default_cover();
-        let old = mark(&fixture, "a", &rated(photo, 1), "anna").await.unwrap();
+        let earlier = TestService::new();
+        let old = mark(&earlier, "a", &rated(photo, 1), "anna").await.unwrap();
+        let mut record = old.receipt.record.clone();
+        record.mark.as_mut().unwrap().pixel_digest = None;
+        let key = earlier.service.watermark_keys().await.unwrap().remove(0);
+        let commands = vec![Command::AddWatermarkKey { key }, Command::Put { record }];
+        fixture.service.propose(commands).await.unwrap();
         let error = trace(&old, rated(photo, 5)).await.unwrap_err();
         assert!(
             error.to_string().contains("must be unchanged too, even a star rating or a keyword"),
             "{error}"
         );
 
-        let raise =
-            Command::RaiseFormat { version: FORMAT_WITH_PIXEL_DIGEST, members: Default::default() };
-        fixture.service.propose(vec![raise]).await.unwrap();
         let bob = mark(&fixture, "b", &rated(photo, 2), "bob").await.unwrap();
         let carol = mark(&fixture, "c", &rated(photo, 3), "carol").await.unwrap();
         for copy in [&bob, &carol] {
@@ -517,7 +516,7 @@ mod tests {
         let with_a_copy = trace(&bob, rated(&carol.file, 5)).await;
         assert!(matches!(with_a_copy, Err(ServiceError::UnknownOriginal { .. })));
         let restored = TestService::new().service.restore(vec![bob.receipt.record]).await;
-        assert!(matches!(restored, Err(ServiceError::OldFormat)));
+        assert_eq!(restored.unwrap().added, 1);
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::NodeReport;
-use stegcluster_api::codec::Consistency;
+use stegcluster_api::ident::FORMAT;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::{Clearance, Service};
@@ -129,7 +129,7 @@ impl Service {
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            format: self.read(Consistency::Stale, |ledger| ledger.format()).await.ok(),
+            format: Some(FORMAT),
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
             start_command: match start_command {

@@ -57,7 +57,7 @@ impl Ledger {
 }
 
 /// Returns erasure records for the erased fields that have none. An interrupted restore can
-/// leave such fields, and so could `recover` up to version 0.5.0.
+/// leave such fields.
 fn missing_erasures(mut unlisted: UnlistedErasures, template: &Record) -> Vec<Record> {
     let take = |ids: &mut BTreeMap<_, _>| {
         std::iter::from_fn(|| ids.pop_first()).map(|(id, _)| id).take(Erasure::IDS_MAX).collect()

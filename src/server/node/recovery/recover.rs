@@ -23,9 +23,8 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
-use stegcluster_config::stored;
 
-use crate::node::old_version;
+use crate::node::old_data::{self, OldDataError};
 use crate::rocks::{RequiredFiles, RocksStore};
 
 /// The locked data directory of a stopped node, and its contents.
@@ -83,6 +82,8 @@ pub enum RecoverError {
     )]
     Corrupt(String),
     #[error(transparent)]
+    OldData(OldDataError),
+    #[error(transparent)]
     Node(NodeError),
 }
 
@@ -100,7 +101,7 @@ impl SurvivingNode {
     /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
-        old_version::refuse(&stored::inspect(path))?;
+        old_data::require_current(path).map_err(RecoverError::OldData)?;
         let identity = DataDir::peek(path)?;
         let identity =
             identity.ok_or_else(|| DataDirError::NotDataDir { path: path.to_owned() })?;
@@ -156,7 +157,7 @@ pub fn accept_corruption(path: &Path, backup: &Path) -> Result<RecoveryReport, R
 
 fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
     check_owner(path)?;
-    old_version::refuse(&stored::inspect(path))?;
+    old_data::upgrade(path).map_err(RecoverError::OldData)?;
     let datadir = DataDir::open_corrupt(path)?;
     check_has_ledger(&datadir)?;
     make_copy(&datadir, backup)?;

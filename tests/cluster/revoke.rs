@@ -178,7 +178,7 @@ impl Site {
                 PeerAuth::Secret(keyring)
             }
             Mode::SecretFileAndHttps => {
-                PeerAuth::Secret(Keyring::from_file(&SecretFile::read(&file).unwrap()))
+                PeerAuth::Secret(Keyring::configured(SecretFile::read(&file).unwrap().secret))
             }
         }
     }

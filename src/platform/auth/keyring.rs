@@ -29,8 +29,6 @@ pub struct Keyring {
 #[derive(Debug, Default)]
 struct KeyringState {
     current: Option<HandshakeKey>,
-    /// The other meaning of the file that `current` comes from: see [`SecretFile`].
-    alternative: Option<HandshakeKey>,
     /// The secret that is about to replace `current`.
     new: Option<HandshakeKey>,
     configured: bool,
@@ -72,7 +70,7 @@ impl HandshakeKey {
 impl KeyringState {
     /// Returns the secrets that give access, in the order in which outgoing connections try them.
     fn keys(&self) -> impl Iterator<Item = &HandshakeKey> {
-        self.new.iter().chain(&self.current).chain(&self.alternative)
+        self.new.iter().chain(&self.current)
     }
 
     fn well_known_key(&self) -> HandshakeKey {
@@ -97,7 +95,7 @@ impl KeyringState {
     /// Makes the new secret the current one, if it equals `secret`. Returns true if it did.
     fn promote(&mut self, secret: &ClusterSecret) -> bool {
         let Some(new) = self.new.take_if(|new| new.secret == *secret) else { return false };
-        for old in self.current.replace(new).into_iter().chain(self.alternative.take()) {
+        if let Some(old) = self.current.replace(new) {
             old.revoked.cancel();
         }
         self.configured = true;
@@ -117,13 +115,6 @@ impl Keyring {
         let current = Some(HandshakeKey::new(secret));
         let state = KeyringState { current, configured: true, ..KeyringState::default() };
         Self { state: Arc::new(RwLock::new(state)) }
-    }
-
-    /// Like [`Self::configured`], with every meaning of `file`.
-    pub fn from_file(file: &SecretFile) -> Self {
-        let keyring = Self::configured(file.whole.clone());
-        keyring.state.write().alternative = file.generated.clone().map(HandshakeKey::new);
-        keyring
     }
 
     /// Connects with the key of `invitation`, instead of the well-known one.
@@ -171,15 +162,6 @@ impl Keyring {
         (keys.next().unwrap_or_else(without_secret), keys.collect())
     }
 
-    /// Notes that a peer has accepted `secret`, after it has rejected another one. If that is the
-    /// other meaning of this node's [`SecretFile`], it is the one that the cluster uses.
-    pub fn prefer(&self, secret: &ClusterSecret) {
-        let state = &mut *self.state.write();
-        if state.alternative.as_ref().is_some_and(|key| key.secret == *secret) {
-            std::mem::swap(&mut state.current, &mut state.alternative);
-        }
-    }
-
     /// Returns the keys that an incoming connection may use, if it claims a key of this `kind`.
     pub fn incoming_keys(&self, kind: KeyKind) -> Vec<HandshakeKey> {
         let state = self.state.read();
@@ -214,10 +196,7 @@ impl Keyring {
         // A configured secret may have come through a pipe or a temporary file.
         let stored = match (file.is_file(), self.is_configured()) {
             (false, _) => None,
-            (true, true) => match SecretFile::read(file) {
-                Ok(read) if !read.has(&current) => Some(read.whole),
-                Ok(_) | Err(_) => None,
-            },
+            (true, true) => SecretFile::read(file).ok().map(|read| read.secret),
             (true, false) => ClusterSecret::read_line(file).ok(),
         };
         let changed = stored.filter(|stored| *stored != current);
@@ -285,26 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn copy_of_a_generated_secret_has_both_meanings_until_it_is_replaced() {
+    fn copy_of_a_generated_secret_is_that_secret() {
         let dir = tempfile::tempdir().unwrap();
         let (member, file) = generated(dir.path());
-        let generated = member.secret().unwrap();
-        let as_in_0_6_0 = ClusterSecret::from_bytes(fs::read(&file).unwrap().trim_ascii()).unwrap();
-        let keyring = Keyring::from_file(&SecretFile::read(&file).unwrap());
-        assert_eq!(keyring.secrets(), [as_in_0_6_0.clone(), generated.clone()]);
-        let keys = keyring.incoming_keys(KeyKind::Cluster);
-
-        keyring.prefer(&generated);
+        let keyring = Keyring::configured(SecretFile::read(&file).unwrap().secret);
         assert!(!keyring.reload(&file).unwrap());
-        assert_eq!(keyring.secret(), Some(generated.clone()));
-        assert_eq!(keyring.secrets(), [generated, as_in_0_6_0]);
-
-        fs::write(new_secret_file(&file), NEW).unwrap();
-        keyring.reload(&file).unwrap();
-        fs::rename(new_secret_file(&file), &file).unwrap();
-        assert!(keyring.reload(&file).unwrap());
-        assert_eq!((keys.len(), keyring.secrets().len()), (2, 1));
-        assert!(keys.iter().all(|key| key.revoked.is_cancelled()));
+        assert_eq!(keyring.secrets(), member.secrets());
     }
 
     #[test]

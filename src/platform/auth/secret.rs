@@ -52,17 +52,41 @@ impl PartialEq for ClusterSecret {
     }
 }
 
+/// The content of a file with a secret. [`Self::parse`] is the only parser of such files.
+enum FileContent<'a> {
+    /// The form in which a node writes its `cluster.secret`: see [`SecretText::to_file`].
+    Checksummed(&'a str),
+    /// An operator's own secret, without the whitespace around it.
+    Plain(&'a [u8]),
+}
+
+impl<'a> FileContent<'a> {
+    fn parse(bytes: &'a [u8]) -> Self {
+        // Each sector begins with one copy. Split by length, because a newline may be corrupt.
+        let intact_copy = |sector: &'a [u8]| {
+            let (secret, rest) = sector.split_at(sector.iter().position(|byte| *byte == b' ')?);
+            let secret = str::from_utf8(secret).ok().filter(|it| it.len() >= SECRET_BYTES_MIN)?;
+            rest[1..].starts_with(checksum(secret).as_bytes()).then_some(secret)
+        };
+        match bytes.chunks(SECTOR_BYTES).find_map(intact_copy) {
+            Some(secret) => Self::Checksummed(secret),
+            None => Self::Plain(bytes.trim_ascii()),
+        }
+    }
+
+    fn secret(&self) -> &'a [u8] {
+        match self {
+            Self::Checksummed(secret) => secret.as_bytes(),
+            Self::Plain(secret) => secret,
+        }
+    }
+}
+
 /// What `--cluster-secret-file` names: an operator's own secret, or a copy of a `cluster.secret`.
-///
-/// Such a copy has two meanings. The members from which it was copied use the secret in it. But
-/// version 0.6.0 took the whole file for the secret, and clusters were founded that way. The file
-/// does not tell which cluster it is for, so a node accepts both: see [`super::Keyring::prefer`].
 #[derive(Debug, Clone)]
 pub struct SecretFile {
-    /// The key of the whole content, without the whitespace around it.
-    pub whole: ClusterSecret,
-    /// The generated secret in it, if the file has the format of `cluster.secret`.
-    pub generated: Option<ClusterSecret>,
+    /// The secret in the file.
+    pub secret: ClusterSecret,
     /// The secret is short, or other users can read the file.
     pub warnings: Vec<String>,
 }
@@ -74,8 +98,9 @@ impl SecretFile {
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        let length = bytes.trim_ascii().len();
-        let whole = ClusterSecret::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
+        let text = FileContent::parse(&bytes).secret();
+        let length = text.len();
+        let secret = ClusterSecret::from_bytes(text).ok_or_else(|| {
             let cause = format!(
                 "a cluster secret of {length} bytes can be guessed; use {SECRET_BYTES_MIN} or \
                  more: head -c 32 /dev/urandom | base64 > {}",
@@ -83,8 +108,6 @@ impl SecretFile {
             );
             CredentialError::unusable(file, cause)
         })?;
-        let text = SecretText::from_file(&bytes);
-        let generated = text.and_then(|text| ClusterSecret::from_bytes(text.0.as_bytes()));
         let mut warnings = Vec::from_iter(super::permission_warning(file));
         if length < LINE_BYTES_MIN {
             warnings.push(format!(
@@ -94,17 +117,7 @@ impl SecretFile {
                 file.display()
             ));
         }
-        Ok(Self { whole, generated, warnings })
-    }
-
-    /// Returns each secret that the file can mean.
-    pub fn secrets(&self) -> impl Iterator<Item = &ClusterSecret> {
-        std::iter::once(&self.whole).chain(&self.generated)
-    }
-
-    /// Returns true if the file can mean `secret`.
-    pub fn has(&self, secret: &ClusterSecret) -> bool {
-        self.secrets().any(|own| own == secret)
+        Ok(Self { secret, warnings })
     }
 }
 
@@ -113,10 +126,11 @@ impl ClusterSecret {
     /// it cannot be confused with a generated `cluster.secret`, even with a corrupt one.
     pub fn read_line(file: &Path) -> Result<Self, CredentialError> {
         let bytes = super::read(file)?;
-        let line = bytes.trim_ascii();
-        let is_word = (LINE_BYTES_MIN..SECTOR_BYTES).contains(&line.len())
-            && line.iter().all(u8::is_ascii_graphic);
-        if is_word && let Some(secret) = Self::from_bytes(line) {
+        if let FileContent::Plain(line) = FileContent::parse(&bytes)
+            && (LINE_BYTES_MIN..SECTOR_BYTES).contains(&line.len())
+            && line.iter().all(u8::is_ascii_graphic)
+            && let Some(secret) = Self::from_bytes(line)
+        {
             return Ok(secret);
         }
         let cause = format!(
@@ -132,14 +146,13 @@ impl ClusterSecret {
         Self(Arc::new(derive_key(b"this-backup-needs-no-secret-at-all", KEY_LABEL)))
     }
 
-    /// Reads the secret with this fingerprint from a [`SecretFile`].
+    /// Reads the secret with this fingerprint, which a backup names, from a [`SecretFile`].
     pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
-        let matching = match SecretFile::read(file) {
-            Ok(read) => read.secrets().find(|it| it.fingerprint() == fingerprint).cloned(),
-            Err(error @ CredentialError::Unreadable { .. }) => return Err(error),
-            // The advice for a short file would overwrite it.
-            Err(_) => None,
-        };
+        let bytes = super::read(file)?;
+        // Up to 0.7.0, a backup could be sealed with the whole text of a copy of `cluster.secret`.
+        let readings = [FileContent::parse(&bytes).secret(), bytes.trim_ascii()];
+        let mut secrets = readings.into_iter().filter_map(Self::from_bytes);
+        let matching = secrets.find(|secret| secret.fingerprint() == fingerprint);
         matching.ok_or_else(|| {
             let cause = format!("it is not the secret with the fingerprint {fingerprint}");
             CredentialError::unusable(file, cause)
@@ -164,7 +177,7 @@ impl ClusterSecret {
         Some(Self(Arc::new(key)))
     }
 
-    /// Returns a line that gives a new node this secret. That is the generated secret in `file`, or
+    /// Returns a line that gives a new node this secret. That is the text that a node wrote to `file`, or
     /// else the key, because an operator's file may be binary, or a pipe. Blocks on the disk.
     pub fn to_text(&self, file: &Path) -> SecretText {
         if file.is_file()
@@ -200,7 +213,7 @@ fn derive_key(secret: &[u8], label: &[u8]) -> Zeroizing<[u8; 32]> {
     key
 }
 
-/// A generated cluster secret, as the text that is sent to peers and saved. `Debug` redacts it.
+/// A cluster secret, as the text that is sent to peers and saved. `Debug` redacts it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretText(String);
 
@@ -213,22 +226,14 @@ impl fmt::Debug for SecretText {
 impl SecretText {
     /// Reads a file that contains the result of [`Self::to_file`].
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
-        Self::from_file(&super::read(file)?).ok_or_else(|| {
-            let cause = "it is corrupt; copy it from the data directory of another member, or from \
-                         a copy that you have kept";
-            CredentialError::unusable(file, cause)
-        })
-    }
-
-    /// Returns the first copy of the secret that is intact in the contents of a file.
-    fn from_file(bytes: &[u8]) -> Option<Self> {
-        // Each sector begins with one copy. Split by length, because a newline may be corrupt.
-        let parse = |sector: &[u8]| {
-            let line = sector.get(..LINE_BYTES - 1)?;
-            let (secret, crc) = std::str::from_utf8(line).ok()?.split_once(' ')?;
-            (crc == checksum(secret)).then(|| Self(secret.to_owned()))
-        };
-        bytes.chunks(SECTOR_BYTES).find_map(parse)
+        match FileContent::parse(&super::read(file)?) {
+            FileContent::Checksummed(secret) => Ok(Self(secret.to_owned())),
+            FileContent::Plain(_) => {
+                let cause = "it is corrupt; copy it from the data directory of another member, or \
+                             from a copy that you have kept";
+                Err(CredentialError::unusable(file, cause))
+            }
+        }
     }
 
     /// Writes the file again if it is missing, or if one of its two copies of the secret is
@@ -244,17 +249,22 @@ impl SecretText {
         Ok(())
     }
 
+    /// Returns the secret if an operator has chosen it, and `None` if the cluster has generated it.
+    pub fn of_operator(&self) -> Option<ClusterSecret> {
+        if self.0.starts_with(KEY_PREFIX) {
+            ClusterSecret::from_bytes(self.0.as_bytes())
+        } else {
+            None
+        }
+    }
+
     /// Returns the secret as text.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
     /// Returns the file contents: two checksummed copies of the secret, in separate disk sectors.
-    /// An operator's secret that has another length than a generated one stays a plain line.
     pub fn to_file(&self) -> Vec<u8> {
-        if self.0.len() != GENERATED_BYTES {
-            return format!("{}\n", self.0).into_bytes();
-        }
         let line = format!("{} {}\n", self.0, checksum(&self.0));
         format!("{line:padded$}\n{line}", padded = SECTOR_BYTES - 1).into_bytes()
     }
@@ -265,10 +275,6 @@ impl SecretText {
     }
 }
 
-/// Length of a generated secret: two UUIDs in hex.
-const GENERATED_BYTES: usize = 32 + 32;
-/// Length of a line in `cluster.secret`: the secret, a space, a CRC-32 in hex, a newline.
-const LINE_BYTES: usize = GENERATED_BYTES + 1 + 8 + 1;
 /// The distance between the two copies in `cluster.secret`.
 const SECTOR_BYTES: usize = 4096;
 
@@ -362,9 +368,11 @@ mod tests {
             SecretText::generate().to_file(),
         ] {
             std::fs::write(&file, bytes).unwrap();
-            let secret = SecretFile::read(file.path()).unwrap().whole;
-            std::fs::write(&file, secret.to_text(file.path()).to_file()).unwrap();
-            assert_eq!(ClusterSecret::read_line(file.path()).unwrap(), secret);
+            let secret = SecretFile::read(file.path()).unwrap().secret;
+            let text = secret.to_text(file.path());
+            std::fs::write(&file, text.to_file()).unwrap();
+            assert_eq!(SecretText::read(file.path()).unwrap(), text);
+            assert_eq!(SecretFile::read(file.path()).unwrap().secret, secret);
         }
     }
 
@@ -402,7 +410,7 @@ mod tests {
             std::fs::write(&file, zeroed).unwrap();
             assert_eq!(SecretText::read(&file).unwrap(), secret);
         }
-        for at in (0..=LINE_BYTES).chain(SECTOR_BYTES..intact.len()) {
+        for at in (0..=intact.len() - SECTOR_BYTES).chain(SECTOR_BYTES..intact.len()) {
             let mut flipped = intact.clone();
             flipped[at] ^= 1;
             std::fs::write(&file, &flipped).unwrap();
@@ -417,7 +425,8 @@ mod tests {
         let generated = ClusterSecret::from_bytes(text.0.as_bytes()).unwrap().fingerprint();
         let mut bytes = text.to_file();
         std::fs::write(&file, &bytes).unwrap();
-        let plain = SecretFile::read(&file).unwrap().whole.fingerprint();
+        assert_eq!(SecretFile::read(&file).unwrap().secret.fingerprint(), generated);
+        let plain = ClusterSecret::from_bytes(bytes.trim_ascii()).unwrap().fingerprint();
         assert!(plain != generated && ClusterSecret::read_matching(&file, &plain).is_ok());
         // Corrupt one copy of the secret, and then the other.
         for (at, is_readable) in [(0, true), (SECTOR_BYTES, false)] {

@@ -188,20 +188,13 @@ async fn authenticate(
     };
     let (mut key, fallbacks) = keyring.outgoing_keys();
     let mut fallbacks = fallbacks.into_iter();
-    let mut was_rejected = false;
     loop {
         let (stream, remote) = open().await?;
-        let result = tokio::time::timeout(timeout, noise::connect(stream, keyring, key.clone()));
+        let result = tokio::time::timeout(timeout, noise::connect(stream, keyring, key));
         match (result.await.map_err(|_| DialError::Timeout(timeout))?, fallbacks.next()) {
-            (Ok(stream), _) => {
-                if was_rejected {
-                    keyring.prefer(&key.secret);
-                }
-                return Ok((Box::new(stream), remote));
-            }
+            (Ok(stream), _) => return Ok((Box::new(stream), remote)),
             (Err(HandshakeError::Rejected(_)), Some(fallback)) => key = fallback,
             (Err(error), _) => return Err(error.into()),
         }
-        was_rejected = true;
     }
 }

@@ -41,6 +41,9 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
         if let Err(cause) = secret.repair(&file) {
             tracing::warn!(%cause, "{} is corrupt, and cannot be repaired", file.display());
         }
+        if let Some(configured) = secret.of_operator() {
+            return Ok(Keyring::configured(configured));
+        }
         keyring.set(&secret);
     }
     Ok(keyring)
@@ -69,13 +72,13 @@ impl NodeCredentials {
                 let read = SecretFile::read(file)?;
                 secret_warnings.clone_from(&read.warnings);
                 let old = config.data_dir.join(SECRET_FILE);
-                if SecretFile::read(&old).is_ok_and(|old| !old.secrets().any(|it| read.has(it))) {
+                if SecretFile::read(&old).is_ok_and(|old| old.secret != read.secret) {
                     tracing::info!(
                         "{} is no longer in use; keep it for the backups that were made with it",
                         old.display()
                     );
                 }
-                Keyring::from_file(&read)
+                Keyring::configured(read.secret)
             }
             None => generated_secret(config)?,
         };

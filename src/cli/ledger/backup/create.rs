@@ -281,7 +281,7 @@ fn read_secret(file: &Path) -> Result<ClusterSecret> {
             file.escaped()
         );
     }
-    Ok(SecretFile::read(file).context("--cluster-secret-file")?.whole)
+    Ok(SecretFile::read(file).context("--cluster-secret-file")?.secret)
 }
 
 /// Opens `OUT.incomplete`. Without `force`, an earlier one stays, and the name gets a number.

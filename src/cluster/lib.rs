@@ -1,4 +1,5 @@
-//! Replicates the ledger across the cluster.
+//! Replicates the ledger across the cluster. `README.md` follows one write and one election through
+//! the files.
 //!
 //! - `ledger` is the state machine. Begin there.
 //! - `raft` replicates its commands.

@@ -21,8 +21,9 @@ use stegcluster_ops::discovery::SeedServers;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 
 use crate::files::EscapedPath as _;
+use crate::flags::environment;
 use crate::on_demand::lease::{self, LeaseState};
-use crate::{exit, output, process, serve};
+use crate::{exit, output, process};
 
 /// Stop the node on this machine
 ///
@@ -69,7 +70,7 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
     let named = match &args.data_dir {
         Some(dir) => Some(dir.clone()),
-        None => resolve::configured_data_dir(serve::environment())?,
+        None => resolve::configured_data_dir(environment::variables())?,
     };
     let chosen = match &named {
         Some(dir) => Vec::from_iter(RunningNode::in_dir(dir)?),

@@ -22,10 +22,10 @@ use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_co
 use super::start_over::package_advice;
 use crate::exit;
 use crate::files::EscapedPath as _;
+use crate::flags::environment;
 use crate::flags::servers::{AuthArgs, ServersArgs};
 use crate::output::{self, term};
 use crate::process;
-use crate::serve;
 
 /// Make a new cluster from one node, if most nodes are lost
 ///
@@ -121,7 +121,7 @@ fn data_dir(args: &RecoverArgs) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &args.data_dir {
         return Ok(dir.clone());
     }
-    if let Some(dir) = resolve::configured_data_dir(serve::environment())? {
+    if let Some(dir) = resolve::configured_data_dir(environment::variables())? {
         return Ok(dir);
     }
     match &UserNodes::find(UserDirs::of_this_process()).members()[..] {

@@ -14,8 +14,9 @@ use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Package, UserNodes, WayBack, resolve};
 use stegcluster_platform::local_node::LocalNode;
 
+use crate::exit;
 use crate::files::EscapedPath as _;
-use crate::{exit, serve};
+use crate::flags::environment;
 use crate::{output, process};
 
 /// Move a node's data away, to begin or join another cluster
@@ -74,7 +75,7 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
     let named = match &args.data_dir {
         Some(dir) => Some(dir.clone()),
-        None => resolve::configured_data_dir(serve::environment())?,
+        None => resolve::configured_data_dir(environment::variables())?,
     };
     let user = UserDirs::of_this_process();
     let is_covered = |node: &LocalNode| named.as_ref().is_none_or(|dir| node.is_in(dir));

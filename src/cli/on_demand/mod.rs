@@ -27,7 +27,8 @@ use stegcluster_platform::rt::sleep_blocking;
 use self::lease::{Lease, LeaseState};
 use self::node::{NodeArgs, NodeProcess};
 use crate::files::EscapedPath as _;
-use crate::{output, process, serve};
+use crate::flags::environment;
+use crate::{output, process};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a `serve` that has just been started may take to announce its node.
@@ -129,7 +130,7 @@ pub fn ledger_cluster(
 }
 
 fn plan(config: Option<&Path>) -> Result<ServeConfig, Box<Obstacle>> {
-    let layers = resolve::read_layers(Layer::default(), config, serve::environment());
+    let layers = resolve::read_layers(Layer::default(), config, environment::variables());
     on_demand::plan(layers.map_err(Obstacle::from)?)
 }
 

@@ -4,7 +4,6 @@ mod host;
 mod local_cluster;
 mod restart;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -19,6 +18,7 @@ use stegcluster_platform::observe::log::{self, LogFilter, LogOutput};
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use crate::exit;
+use crate::flags::environment;
 use crate::{on_demand, output, process};
 
 /// Run a node
@@ -144,7 +144,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if args.exit_with_parent {
         process::exit_with_parent();
     }
-    let layers = resolve::read_layers(flags, args.config.as_deref(), environment())?;
+    let layers = resolve::read_layers(flags, args.config.as_deref(), environment::variables())?;
     layers.runner.adopt();
     let mut resolved = resolve::resolve(&layers)?;
     if args.print_config {
@@ -251,10 +251,4 @@ fn log_additions(settings: &Layer) -> String {
         return String::new();
     }
     std::env::var(log::ADDITIONS_VARIABLE).unwrap_or_default()
-}
-
-/// Returns the environment variables, converted lossily so that errors can show invalid UTF-8.
-pub(super) fn environment() -> Vec<(String, String)> {
-    let text = |text: OsString| text.to_string_lossy().into_owned();
-    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }

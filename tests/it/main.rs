@@ -13,6 +13,7 @@ mod docs;
 mod drill_fakes;
 mod embed;
 mod generated;
+mod imports;
 mod interface;
 mod pages;
 mod passphrases;

@@ -19,6 +19,7 @@
 
 mod durable_seq;
 mod file_watch;
+mod small_tables;
 #[cfg(test)]
 mod tests;
 mod wal;
@@ -160,6 +161,7 @@ impl RocksStore {
         if let Some(durable) = durable.filter(|durable| durable.writes > found) {
             return Err(StoreError::Lost { expected: durable.writes, found });
         }
+        small_tables::merge(&db);
         let seq_file = SeqFile::open(&durable_seq::path_for(dir), found)?;
         let files = FileWatch::new(dir)
             .map_err(|error| StoreError::Io(format!("{}: {error}", dir.display())))?;

@@ -555,3 +555,18 @@ fn small_store_reserves_no_space_beyond_its_files() {
     let reserved_bytes: u64 = files.map(|file| file.blocks() * 512).sum();
     assert!(reserved_bytes < 1024 * 1024, "{reserved_bytes}");
 }
+
+#[test]
+fn many_short_runs_leave_few_tables() {
+    const RUNS: usize = 3 * small_tables::RUN_TABLES_MAX;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    for run in 0..RUNS {
+        let mut batch = Batch::default();
+        batch.put(Column::Log, run.to_be_bytes(), *b"entry");
+        RocksStore::open(&path).unwrap().write(batch, WriteDurability::Synced).unwrap();
+    }
+    let store = RocksStore::open(&path).unwrap();
+    assert!(store.files("sst").unwrap().len() < 2 * small_tables::RUN_TABLES_MAX);
+    assert_eq!(keys(&store, &[], &[u8::MAX]).len(), RUNS);
+}

@@ -157,11 +157,7 @@ fn begin(seeds: &SeedServers, dir: &Path, args: &NodeArgs) -> Result<Cluster> {
     created.with_context(|| format!("cannot create {}", dir.escaped()))?;
     let cluster = use_node(seeds, dir, args)?;
     if LEASED.lock().is_some() {
-        output::eprint(&format!(
-            "your new ledger is in {}; a trace needs it, so save it with `stegcluster backup create \
-             --out FILE`",
-            dir.escaped()
-        ));
+        output::eprint(&format!("your new ledger is in {}", dir.escaped()));
     }
     Ok(cluster)
 }

@@ -158,6 +158,8 @@ pub enum Step {
     StartOwnNode,
     /// Run a cluster on one machine, which keeps its ledger.
     LocalTrial,
+    /// Start the cluster of this many nodes that `serve --local` keeps in this directory.
+    StartLocal(usize, PathBuf),
     /// Let other machines join this single node, which keeps its ledger.
     AddMachines(NodeRef),
     /// Make this node, which listens on loopback, listen on this port of every network.
@@ -249,6 +251,12 @@ impl Step {
                 .to_owned(),
             (Self::LocalTrial, _) => {
                 "run `stegcluster serve --local 3 --data-dir ~/cluster`".to_owned()
+            }
+            (Self::StartLocal(nodes, dir), _) => {
+                format!(
+                    "run `stegcluster serve --local {nodes}{}`",
+                    NodeRef::in_dir(dir).dir_flag()
+                )
             }
 
             (Self::AddMachines(node), _) => add_machines(node, runner),

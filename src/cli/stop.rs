@@ -16,7 +16,7 @@ use stegcluster_api::cluster::{NodeStatus, split_addr};
 use stegcluster_config::datadir::DataDir;
 use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{UserNodes, resolve};
+use stegcluster_config::{ConfigError, UserNodes, resolve};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 
@@ -70,7 +70,10 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
     let named = match &args.data_dir {
         Some(dir) => Some(dir.clone()),
-        None => resolve::configured_data_dir(environment::variables())?,
+        None => match resolve::configured_data_dir(environment::variables()) {
+            Err(ConfigError::NoHome) => None,
+            result => result?,
+        },
     };
     let chosen = match &named {
         Some(dir) => Vec::from_iter(RunningNode::in_dir(dir)?),

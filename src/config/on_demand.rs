@@ -5,9 +5,10 @@
 //! client port is a free one on loopback, and it saves no settings.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
+use stegcluster_api::ident::NodeName;
 use stegcluster_platform::local_node::LocalNode;
 
 use crate::datadir::BOOTSTRAP_FILE;
@@ -30,8 +31,11 @@ const EXCLUDING_KEYS: [&str; 5] = ["nodes", "join", "invitation", "tokens", "sec
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Obstacle {
     #[error("this machine has had {} in {}, and a second ledger could not trace its copies. {advice}",
-        node.name(), node.dir.clone().unwrap_or_default().display())]
+        node.name.as_ref().map_or("a node", NodeName::as_str), node.dir.clone().unwrap_or_default().display())]
     KnownNode { node: NodeRef, advice: String },
+    #[error("this machine has a cluster in {}, and a second ledger could not trace its copies. To start it, {}",
+        dir.display(), Step::StartLocal(*nodes, dir.clone()))]
+    LocalCluster { dir: PathBuf, nodes: usize },
     #[error("this machine's node is that of the installed package. {}",
         WayBack::StartService(.0.clone()).describe(Runner::Systemd))]
     Service(Package),
@@ -149,6 +153,11 @@ fn check_new_ledger(
     }
     if let Some((node, _)) = user.remembered.iter().find(|(node, _)| !is_discarded(node)) {
         return Err(known_node(node_ref(node), user));
+    }
+    for dir in user.dirs.local_clusters() {
+        if let nodes @ 1.. = members_at(&dir.join("{id}")).len() {
+            return Err(Obstacle::LocalCluster { dir, nodes }.into());
+        }
     }
     // A crash may have interrupted a node that was about to found a cluster with others.
     let is_founding_with_others =

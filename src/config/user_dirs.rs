@@ -27,6 +27,8 @@ const REMEMBERED_MAX: usize = 256;
 /// In the state directory, this has a symbolic link to each directory that `start-over` has set
 /// aside.
 const SET_ASIDE_DIR: &str = "set-aside";
+/// Likewise, this has a link to the directory of each cluster that `serve --local` has kept.
+const LOCAL_CLUSTERS_DIR: &str = "local-clusters";
 /// In the state directory, this has the log files of the nodes.
 const LOGS_DIR: &str = "logs";
 
@@ -82,25 +84,45 @@ impl UserDirs {
 
     /// Remembers that `start-over` has set `dir` aside. Blocks on the disk.
     pub fn remember_set_aside(&self, dir: &Path) -> std::io::Result<()> {
+        self.add_link(SET_ASIDE_DIR, dir)
+    }
+
+    /// Remembers that `serve --local` keeps a cluster in `dir`. Blocks on the disk.
+    pub fn remember_local_cluster(&self, dir: &Path) -> std::io::Result<()> {
+        let dir = std::path::absolute(dir)?;
+        if self.local_clusters().contains(&dir) {
+            Ok(())
+        } else {
+            self.add_link(LOCAL_CLUSTERS_DIR, &dir)
+        }
+    }
+
+    /// Returns the directories of [`Self::remember_local_cluster`]. Blocks on the disk.
+    pub(super) fn local_clusters(&self) -> Vec<PathBuf> {
+        self.link_targets(LOCAL_CLUSTERS_DIR).collect()
+    }
+
+    fn add_link(&self, subdir: &str, target: &Path) -> std::io::Result<()> {
         let Some(state) = &self.state else { return Ok(()) };
-        let links = state.join(SET_ASIDE_DIR);
+        let links = state.join(subdir);
         fs::create_dir_all(&links)?;
-        std::os::unix::fs::symlink(
-            dir,
-            links.join(stegcluster_platform::clock::uuid_v4().to_string()),
-        )
+        let name = stegcluster_platform::clock::uuid_v4().to_string();
+        std::os::unix::fs::symlink(target, links.join(name))
+    }
+
+    fn link_targets(&self, subdir: &str) -> impl Iterator<Item = PathBuf> {
+        let links = self.state.iter().flat_map(move |state| entries(&state.join(subdir)));
+        links.flat_map(fs::read_link)
     }
 
     /// Returns the directories of [`Self::remember_set_aside`] that still exist, and all that were
     /// set aside in the default place. Blocks on the disk.
     pub fn set_aside(&self) -> Vec<PathBuf> {
-        let links = self.state.iter().flat_map(|state| entries(&state.join(SET_ASIDE_DIR)));
         let is_old = |dir: &PathBuf| {
             dir.file_name().is_some_and(|it| it.to_string_lossy().contains(START_OVER_INFIX))
         };
         let defaults = self.nodes.iter().flat_map(|parent| entries(parent)).filter(is_old);
-        links
-            .flat_map(fs::read_link)
+        self.link_targets(SET_ASIDE_DIR)
             .chain(defaults)
             .filter(|dir| dir.try_exists().unwrap_or(true))
             .collect()

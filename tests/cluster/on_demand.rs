@@ -173,6 +173,14 @@ fn no_ledger_begins_beside_a_node_that_the_machine_remembers() {
         machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=usb {MARK}"), 0, &[]);
         machines.check("n1", "stegcluster start-over --data-dir usb", 0, &[]);
 
+        machines.start_node("n1", "stegcluster serve --local 2 --data-dir kept >>log");
+        machines.wait_healthy("n1");
+        assert!(machines.stop_nodes("n1"));
+        for line in [MARK, &format!("{MARK} --init")] {
+            assert_starts_nothing(machines, line, 4, &["serve --local 2 --data-dir"]);
+        }
+        machines.check("n1", "rm -r kept", 0, &[]);
+
         machines.check("n1", &format!("{MARK} --init --force"), 0, &["your new ledger"]);
         machines.check("n1", "stegcluster backup create --out b.jsonl", 0, &[]);
         let elsewhere = format!("XDG_DATA_HOME=$HOME/other {MARK} --init");

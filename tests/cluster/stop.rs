@@ -19,7 +19,7 @@ fn assert_stops_all(machines: &Machines, script: &str) {
 #[test]
 fn stop_ends_the_node_with_its_supervisor_even_if_both_are_frozen() {
     on_machines(1, &[], |machines| {
-        machines.check("n1", "stegcluster stop", 0, &["No node runs"]);
+        machines.check("n1", "env -u HOME stegcluster stop", 0, &["No node runs"]);
         for flags in ["--init", "--supervise", "--init --data-dir other", "--local 3 >>log"] {
             machines.start_node("n1", &format!("stegcluster serve {flags}"));
             machines.wait_healthy("n1");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
 use stegcluster_config::stored::{NodeData, inspect};
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
@@ -51,6 +52,10 @@ pub fn run(
     let kind = FleetKind::Shared { data_dir };
     let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
     announce(&fleet);
+    if !fleet.is_temporary() {
+        // The cluster also works without a home directory.
+        let _ = UserDirs::of_this_process().remember_local_cluster(fleet.dir());
+    }
     let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
     let result = match started {
         Ok(()) => {

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 pub use announce::announce;
 use bytes::Bytes;
+use old_data::OldDataError;
 use recovery::{missing_files, rejoin};
 use restart::{RestartMethod, RestartRequest};
 use rules::{CorruptionResponse, Redundancy, Teardown};
@@ -101,7 +102,7 @@ pub enum ServeError {
     #[error("cannot install signal handlers: {0}")]
     Signals(String),
     #[error(transparent)]
-    OldData(#[from] old_data::OldDataError),
+    OldData(OldDataError),
     #[error(transparent)]
     Node(#[from] NodeError),
 }
@@ -118,7 +119,11 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
-    old_data::upgrade(&config.data_dir)?;
+    old_data::upgrade(&config.data_dir).map_err(|error| match error {
+        // A full disk has an exit code after which a supervisor tries again.
+        OldDataError::Lock(error) => ServeError::Node(error.into()),
+        error => ServeError::OldData(error),
+    })?;
     let stored = inspect(&config.data_dir);
     if let Some(cause) = check_corruption(&config, &stored).map_err(NodeError::from)?
         && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped

@@ -273,15 +273,7 @@ impl Step {
                 "restart each of the others with `stegcluster serve --join {}`",
                 shell_word(join)
             ),
-            (Self::UseWanTimings, Terminal) => {
-                "restart all with `stegcluster serve --timings wan`".to_owned()
-            }
-            (Self::UseWanTimings, Systemd) => {
-                format!("add `timings: {{preset: wan}}` to each {PACKAGE_CONFIG}, and restart all")
-            }
-            (Self::UseWanTimings, Container) => {
-                "start all containers again with `--timings wan`".to_owned()
-            }
+            (Self::UseWanTimings, _) => use_wan_timings(runner),
 
             (Self::Invite(name), _) => invite(name.as_ref().map(NodeName::as_str), runner),
             (Self::InviteBack(node), _) => invite(Some(node.name()), runner),
@@ -433,6 +425,16 @@ fn listen_on_network(node: &NodeRef, port: u16, runner: Runner) -> String {
         Runner::Container => format!(
             "start its container again with `--listen 0.0.0.0:{port}`, and publish both of its ports"
         ),
+    }
+}
+
+fn use_wan_timings(runner: Runner) -> String {
+    match runner {
+        Runner::Terminal => "restart all with `stegcluster serve --timings wan`".to_owned(),
+        Runner::Systemd => {
+            format!("add `timings: {{preset: wan}}` to each {PACKAGE_CONFIG}, and restart all")
+        }
+        Runner::Container => "start all containers again with `--timings wan`".to_owned(),
     }
 }
 

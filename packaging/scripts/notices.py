@@ -18,7 +18,7 @@ import sys
 TEXT = re.compile(r"(?i)^(licen[sc]e|copying|notice|unlicense|copyright)")
 APACHE = re.compile(r"\bApache-2\.0\b(?! WITH)")
 # These directories contain the source of other projects, which have their own licences.
-VENDORED = ("jemalloc", "rocksdb", "third_party", "vendor")
+VENDORED = ("jemalloc", "rocksdb", "third_party", "vendor", "zstd")
 
 
 def linked(target, root, *flags):

@@ -213,8 +213,8 @@ pub struct ImageFile<'a> {
 }
 
 enum Decoder<'a> {
-    /// Uses the `png` crate directly instead of `image`: 16-bit samples need no byte swapping, text
-    /// and colour profiles are not inflated, and the end of the file is checked.
+    /// Uses the `png` crate directly instead of `image`: 16-bit samples need no byte swapping, and
+    /// text and colour profiles are not inflated.
     Png(Box<png::Reader<Cursor<&'a [u8]>>>),
     InProcess,
     #[cfg(feature = "subprocess")]
@@ -490,15 +490,42 @@ impl<'a> ImageFile<'a> {
     }
 }
 
+/// Decodes the pixels. As in a browser, the file may end or be damaged after them.
 fn decode_png(mut reader: png::Reader<Cursor<&[u8]>>, shape: Shape) -> Result<Vec<u8>, ImageError> {
-    let mut raster = vec![0; shape.raster_bytes()?];
-    let frame = reader.next_frame(&mut raster).map_err(from_png)?;
-    if (frame.width, frame.height) != (shape.width, shape.height) {
+    let frame = reader.info().frame_control();
+    if frame.is_some_and(|frame| (frame.width, frame.height) != (shape.width, shape.height)) {
         return Err(not_an_image("its first frame does not fill the canvas"));
     }
-    // Read up to `IEND` to detect a truncated file.
-    reader.finish().map_err(from_png)?;
-    Ok(raster)
+    let mut raster = vec![0; shape.raster_bytes()?];
+    let rows_are_missing = || not_an_image("rows are missing");
+    if reader.info().interlaced {
+        let pixel_bits = 8 * shape.pixel_bytes() as u8;
+        let mut decoded_bytes = 0;
+        while decoded_bytes < raster.len() {
+            let row =
+                reader.next_interlaced_row().map_err(from_png)?.ok_or_else(rows_are_missing)?;
+            let png::InterlaceInfo::Adam7(pass) = row.interlace() else {
+                return Err(rows_are_missing());
+            };
+            png::expand_interlaced_row(
+                &mut raster,
+                shape.row_bytes(),
+                row.data(),
+                pass,
+                pixel_bits,
+            );
+            decoded_bytes += row.data().len();
+        }
+    } else {
+        for row in raster.chunks_exact_mut(shape.row_bytes()) {
+            reader.read_row(row).map_err(from_png)?.ok_or_else(rows_are_missing)?;
+        }
+    }
+    // This reads the checksum of the last pixels, unless the file ends before it.
+    match reader.next_row() {
+        Ok(_) | Err(png::DecodingError::IoError(_)) => Ok(raster),
+        Err(error) => Err(from_png(error)),
+    }
 }
 
 /// Creates an [`ImageError::NotAnImage`].

@@ -46,4 +46,5 @@ impl FileFormat {
     }
 }
 
-pub(super) const MAGICK: &str = "magick 'FILE[0]' -auto-orient out.png";
+/// ImageMagick 6, as in Debian 12, has no command `magick`. Version 7 has both.
+pub(super) const MAGICK: &str = "convert 'FILE[0]' -auto-orient out.png";

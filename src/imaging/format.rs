@@ -13,7 +13,8 @@ pub(super) struct Foreign(&'static str, &'static str);
 
 pub(super) const CAMERA_RAW: Foreign = Foreign("camera RAW", "darktable-cli FILE out.jpg");
 const PDF: Foreign = Foreign("PDF", "pdftoppm -png -r 200 FILE page");
-const EPS: Foreign = Foreign("PostScript or EPS", "magick -density 200 'FILE[0]' out.png");
+const EPS: Foreign =
+    Foreign("PostScript or EPS", "gs -dEPSCrop -r200 -sDEVICE=png16m -o out.png FILE");
 const SVG: Foreign = Foreign("SVG", "rsvg-convert --width 2000 --output out.png FILE");
 const VIDEO: Foreign = Foreign("video", "ffmpeg -i FILE -frames:v 1 out.png");
 const JPEG_2000: Foreign = Foreign("JPEG 2000", MAGICK);
@@ -55,8 +56,8 @@ const SIGNATURES: &[(usize, &[u8], Result<FileFormat, Foreign>)] = &[
     (0, b"II\xbc\x01", Err(Foreign("JPEG XR", "JxrDecApp -i FILE -o out.tif"))),
     (0, b"\x76\x2f\x31\x01", Err(Foreign("OpenEXR", MAGICK))),
     (0, b"#?RADIANCE", Err(Foreign("Radiance HDR", MAGICK))),
-    (0, b"gimp xcf ", Err(Foreign("XCF", "magick FILE -flatten out.png"))),
-    (0, b"qoif\0", Err(Foreign("QOI", MAGICK))),
+    (0, b"gimp xcf ", Err(Foreign("XCF", "convert FILE -flatten out.png"))),
+    (0, b"qoif\0", Err(Foreign("QOI", "ffmpeg -i FILE out.png"))),
     (0, b"\x1a\x45\xdf\xa3", Err(VIDEO)),
 ];
 

@@ -16,6 +16,9 @@ pub enum Loss {
     /// The CMYK inks, which became sRGB.
     #[display("the CMYK colours were converted to sRGB, and may look different")]
     Cmyk,
+    /// The L*a*b* colours, which became sRGB.
+    #[display("the Lab colours were converted to sRGB, and may look different")]
+    Lab,
     /// A colour space other than sRGB, such as Display P3.
     #[display(
         "the colours were converted to sRGB, because a messenger's conversion would destroy the secret"
@@ -72,7 +75,7 @@ impl From<&Loss> for Warning {
     fn from(loss: &Loss) -> Self {
         let (code, remedy) = match loss {
             Loss::Frames | Loss::Views => ("frames_ignored", None),
-            Loss::Cmyk | Loss::WideGamut => ("converted_to_srgb", None),
+            Loss::Cmyk | Loss::Lab | Loss::WideGamut => ("converted_to_srgb", None),
             Loss::Hdr | Loss::GainMap => ("hdr_removed", None),
             Loss::Video => ("video_removed", None),
             Loss::C2pa => ("c2pa_removed", None),

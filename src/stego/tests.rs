@@ -720,10 +720,11 @@ fn text_on_a_flat_background_stays_small() {
 }
 
 #[test]
-fn truncated_png_is_rejected() {
+fn truncated_png_is_rejected_or_has_all_its_pixels() {
     let cover = file(&image(31, 17, 3, false, 1));
     let secret = noise(2, 120);
     let stego = embed(&params(&cover, &secret, 1)).unwrap().png;
+    let from_whole_file = embed(&params(&stego, b"x", 1)).unwrap().png;
     for end in 0..stego.len() {
         // Extraction reads only as far as the payload.
         match extract(&stego[..end], None) {
@@ -735,11 +736,11 @@ fn truncated_png_is_rejected() {
                 );
             }
         }
-        let result = embed(&params(&stego[..end], b"x", 1));
-        assert!(
-            matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. }))),
-            "{end}: {result:?}"
-        );
+        match embed(&params(&stego[..end], b"x", 1)) {
+            Ok(embedded) => assert_eq!(embedded.png, from_whole_file, "{end}"),
+            Err(StegoError::Image(ImageError::NotAnImage { .. })) => {}
+            Err(error) => panic!("{end}: {error:?}"),
+        }
     }
 }
 
@@ -1585,17 +1586,19 @@ mod suite {
     }
 
     #[test]
-    fn png_truncated_anywhere_is_rejected() {
+    fn png_is_rejected_if_it_ends_within_its_pixels() {
         for (name, chunks) in all_kinds() {
             let (file, starts) = build_png(&chunks);
             let boundaries = starts.iter().flat_map(|start| [*start, start + 4, start + 8]);
             let positions = boundaries.chain((0..file.len()).step_by(5)).chain([file.len() - 1]);
+            let decode = |file| stegcluster_imaging::decode::ImageFile::open(file)?.decode();
+            let last_pixels = chunks.iter().rposition(|(kind, _)| kind == b"IDAT").unwrap();
             for end in positions.filter(|end| *end < file.len()) {
                 let [embedded, _, decoded, _] = read_all(&file[..end]);
-                for result in [embedded, decoded] {
-                    let is_rejected =
-                        matches!(result, Err(StegoError::Image(ImageError::NotAnImage { .. })));
-                    assert!(is_rejected, "{name}, truncated at {end}: {result:?}");
+                assert_eq!(embedded, decoded, "{name}, truncated at {end}");
+                match decode(&file[..end]) {
+                    Err(ImageError::NotAnImage { .. }) if end < starts[last_pixels + 1] => {}
+                    result => assert_eq!(result, decode(&file), "{name}, truncated at {end}"),
                 }
                 assert_handled(&name, &file[..end]);
             }

@@ -17,6 +17,7 @@ use crate::jpeg::Jpeg;
 use crate::jpeg::segments::{APP1, COMMENT, segments};
 use crate::limits::COVER_PIXELS_MAX;
 use crate::loss::Loss;
+use crate::metadata::jpeg_orientation;
 use crate::raster::Shape;
 use crate::{ImageError, colour};
 
@@ -33,7 +34,7 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     let mut header =
         Header::new(Shape { width, height, colours, alpha: false, sample_bytes: 1 }, 0);
     header.is_lossy = true;
-    header.orient_by_exif(decoder.exif().map(Vec::as_slice));
+    header.orientation = jpeg_orientation(file).to_exif();
     let exif = decoder.exif().cloned();
     let xmp = decoder.xmp().cloned();
     header.metadata = Metadata { icc_profile: decoder.icc_profile(), exif, xmp };

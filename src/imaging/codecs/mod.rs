@@ -16,6 +16,8 @@ mod tests;
 #[cfg(feature = "heavy-codecs")]
 mod tiff;
 #[cfg(feature = "heavy-codecs")]
+mod tiff_samples;
+#[cfg(feature = "heavy-codecs")]
 mod video_frame;
 
 use image::metadata::Orientation;

@@ -40,6 +40,18 @@ const FILES: &[(&[u8], FileFormat, bool, &[Loss])] = &[
     (include_bytes!("testdata/separate_scans.jpg"), Jpeg, true, &[]),
 ];
 
+/// TIFFs with rarer samples and kinds of compression, in the form of [`FILES`].
+const RARE_TIFFS: &[(&[u8], FileFormat, bool, &[Loss])] = &[
+    (include_bytes!("testdata/zstd.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/webp.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/lab.tif"), Tiff, false, &[Loss::Lab]),
+    (include_bytes!("testdata/half.tif"), Tiff, false, &[Loss::Hdr]),
+    (include_bytes!("testdata/float.tif"), Tiff, false, &[Loss::Hdr]),
+    (include_bytes!("testdata/signed.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/wide.tif"), Tiff, false, &[]),
+    (include_bytes!("testdata/six_bits.tif"), Tiff, false, &[]),
+];
+
 fn decode(file: &[u8]) -> Result<Image, ImageError> {
     ImageFile::open(file)?.decode_upright()
 }
@@ -62,7 +74,7 @@ fn chunk(file: &[u8], kind: &[u8; 4]) -> Option<Vec<u8>> {
 
 #[test]
 fn every_format_decodes_upright_in_the_right_colours() {
-    for (index, &(file, format, is_lossy, losses)) in FILES.iter().enumerate() {
+    for (index, &(file, format, is_lossy, losses)) in FILES.iter().chain(RARE_TIFFS).enumerate() {
         let source = ImageFile::open(file).unwrap();
         let found = (source.format(), source.is_lossy(), source.losses());
         assert_eq!(found, (format, is_lossy, losses.to_vec()), "file {index}");
@@ -172,7 +184,7 @@ fn hdr_is_tone_mapped_and_reported() {
 
 #[test]
 fn truncated_files_fail_or_keep_their_pixels() {
-    for (index, (file, ..)) in FILES.iter().enumerate() {
+    for (index, (file, ..)) in FILES.iter().chain(RARE_TIFFS).enumerate() {
         let whole = decode(file).unwrap();
         for end in (0..file.len()).step_by(23) {
             assert!(decode(&file[..end]).ok().is_none_or(|part| part == whole), "{index}: {end}");
@@ -191,13 +203,50 @@ fn jpeg_with_missing_data_is_corrupt() {
 fn unreadable_variants_name_a_command() {
     for (file, name) in [
         (testdata!("arithmetic.jpg"), "JPEG"),
-        (testdata!("float.tif"), "TIFF"),
+        (testdata!("group3.tif"), "TIFF"),
         (testdata!("raw.tif"), "camera RAW"),
     ] {
         let error = decode(file).unwrap_err();
         assert!(matches!(&error, ImageError::Unsupported { format, .. } if format == name));
         assert!(error.to_string().contains("convert it with `"), "{error}");
     }
+}
+
+#[test]
+fn unsupported_tiff_is_named_with_a_command_of_imagemagick_6() {
+    let error = decode(testdata!("group3.tif")).unwrap_err().to_string();
+    assert!(error.contains("(CCITT Group 3 compression); convert it with `convert "), "{error}");
+}
+
+#[test]
+fn wide_tiff_samples_that_end_at_255_are_not_black_or_white() {
+    for file in [testdata!("float_255.tif"), testdata!("signed_255.tif")] {
+        assert_eq!(centre(&decode(file).unwrap(), 3), [220]);
+    }
+}
+
+#[test]
+fn first_of_two_exif_segments_turns_a_jpeg() {
+    let turned =
+        b"\xff\xe1\0\x22Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x06\0\0\0\0\0\0";
+    let empty = b"\xff\xe1\0\x16Exif\0\0MM\0*\0\0\0\x08\0\0\0\0\0\0";
+    let (start, rest) = testdata!("separate_scans.jpg").split_at(2);
+    let file = [start, turned, empty, rest].concat();
+    assert_eq!(ImageFile::open(&file).unwrap().orientation(), Orientation::Rotate90);
+}
+
+#[test]
+fn png_may_be_damaged_after_its_pixels_but_not_within_them() {
+    let image = decode(testdata!("palette.tif")).unwrap();
+    let file = crate::png::encode(&image);
+    let (pixels, end) = file.split_at(file.len() - 12);
+    for tail in [&b""[..], &end[..7], b"\0\0\0\0IEND\0\0\0\0", &[0; 12], b"\0\0\0\x01JUNKjunk"] {
+        assert_eq!(decode(&[pixels, tail].concat()).as_ref(), Ok(&image), "{tail:?}");
+    }
+    let mut wrong_checksum = file.to_vec();
+    wrong_checksum[pixels.len() - 1] ^= 1;
+    assert!(decode(&wrong_checksum).is_err());
+    assert!(decode(&file[..file.len() / 2]).is_err());
 }
 
 #[test]

@@ -11,11 +11,13 @@ use tiff::TiffError;
 use tiff::decoder::{ChunkType, Decoder, Limits};
 use tiff::tags::{IfdPointer, Tag};
 
+use super::tiff_samples::{Levels, NumberKind, SampleType, Statistics};
 use super::{Header, jpeg};
 use crate::ImageError;
 use crate::colour::{self, YuvMatrix};
 use crate::format::{CAMERA_RAW, FileFormat};
 use crate::loss::Loss;
+use crate::metadata::lab_to_srgb;
 use crate::raster::Shape;
 
 const FORMAT: FileFormat = FileFormat::Tiff;
@@ -31,6 +33,19 @@ const TAG_DNG_VERSION: u16 = 50706;
 const TEXT_TAGS: [u16; 3] = [270, 315, 33432];
 
 const COMPRESSION_JPEG: u64 = 7;
+const COMPRESSION_ZSTD: u64 = 50000;
+const COMPRESSION_WEBP: u64 = 50001;
+/// The usual kinds of compression that the `tiff` crate cannot decode.
+const UNSUPPORTED_COMPRESSIONS: [(u64, &str); 8] = [
+    (2, "CCITT RLE"),
+    (3, "CCITT Group 3"),
+    (6, "old-style JPEG"),
+    (34661, "JBIG"),
+    (34712, "JPEG 2000"),
+    (34887, "LERC"),
+    (34925, "LZMA"),
+    (50002, "JPEG XL"),
+];
 /// The photometric interpretations of sensor data: colour filter array and linear RAW.
 const PHOTOMETRIC_RAW: [u16; 2] = [32803, 34892];
 /// The most directories that are searched for pages. A chain of directories may be a loop.
@@ -45,6 +60,12 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
         let padded = (u64::from(width) + 31) * (u64::from(height.min(page.chunk_rows())) + 31);
         working_bytes += padded * 3 * page.samples as u64 + 3 * file.len() as u64;
     }
+    match page.number(Tag::Compression) {
+        Some(COMPRESSION_ZSTD) => working_bytes += page.zstd_window_bytes(file),
+        // The decoder's own planes, its output, and a copy of the chunk's data.
+        Some(COMPRESSION_WEBP) => working_bytes = 4 * working_bytes + file.len() as u64,
+        _ => {}
+    }
     let mut header = Header::new(page.shape, working_bytes + file.len() as u64 / 4);
     header.is_lossy = page.is_jpeg;
     header.coded_sha256 = page.coded_digest(file);
@@ -54,6 +75,11 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     header.metadata.icc_profile = page.bytes(TAG_ICC_PROFILE);
     header.metadata.xmp = page.bytes(TAG_XMP);
     header.metadata.exif = page.exif();
+    header.note(Loss::Hdr, page.sample.kind == NumberKind::Float);
+    if matches!(page.model, Model::Lab { .. }) {
+        header.losses.push(Loss::Lab);
+        header.metadata.icc_profile = None;
+    }
     if page.model == Model::Cmyk {
         header.losses.push(Loss::Cmyk);
         let profile = header.metadata.icc_profile.take();
@@ -83,6 +109,12 @@ pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
             let rgb = YuvMatrix::BT_601.to_rgb(value(0, 0.0), value(1, 128.0), value(2, 128.0));
             (0..3).for_each(|index| colour::store(pixel, index, 1, rgb[index]));
         }),
+        Model::Lab { is_signed } => pixels.for_each(|pixel| {
+            let zero = if *is_signed { 0 } else { 128 };
+            let axis = |index: usize| f32::from(pixel[index].wrapping_sub(zero).cast_signed());
+            let rgb = lab_to_srgb([f32::from(pixel[0]) * 100.0 / 255.0, axis(1), axis(2)]);
+            (0..3).for_each(|index| colour::store(pixel, index, 1, rgb[index]));
+        }),
         Model::Cmyk => {
             if page.is_premultiplied {
                 colour::unpremultiply(&mut raster, Shape { colours: 4, ..shape });
@@ -107,6 +139,10 @@ enum Model {
     Palette(Vec<[u8; 3]>),
     Cmyk,
     YCbCr,
+    /// In CIELab, a* and b* are signed. ICCLab adds 128 to them.
+    Lab {
+        is_signed: bool,
+    },
 }
 
 impl Model {
@@ -114,7 +150,7 @@ impl Model {
     fn samples(&self) -> usize {
         match self {
             Self::Grey | Self::InvertedGrey | Self::Palette(_) => 1,
-            Self::Rgb | Self::YCbCr => 3,
+            Self::Rgb | Self::YCbCr | Self::Lab { .. } => 3,
             Self::Cmyk => 4,
         }
     }
@@ -127,8 +163,7 @@ struct Page<'a> {
     model: Model,
     /// The number of samples in a stored pixel, including extra samples.
     samples: usize,
-    /// Bits per stored sample: 1, 2, 4, 8 or 16.
-    bits: usize,
+    sample: SampleType,
     /// The index of the alpha sample in a stored pixel.
     alpha_index: Option<usize>,
     is_premultiplied: bool,
@@ -152,7 +187,7 @@ impl<'a> Page<'a> {
             shape: Shape { width, height, colours: 3, alpha: false, sample_bytes: 1 },
             model: Model::Grey,
             samples: 1,
-            bits: 1,
+            sample: SampleType { kind: NumberKind::Unsigned, bits: 1 },
             alpha_index: None,
             is_premultiplied: false,
             is_planar: false,
@@ -164,7 +199,16 @@ impl<'a> Page<'a> {
         if page.number(Tag::NewSubfileType).is_some_and(|flags| flags & 1 != 0)
             && page.decoder.more_images()
         {
-            return Err(unsupported("its first image is a thumbnail"));
+            return Err(ImageError::Unsupported {
+                format: FORMAT.to_string(),
+                cause: "its first image is a thumbnail".to_owned(),
+                command: FORMAT.command().replace("[0]", "[1]"),
+            });
+        }
+        let compression = page.number(Tag::Compression);
+        let mut known = UNSUPPORTED_COMPRESSIONS.into_iter();
+        if let Some((_, name)) = known.find(|(code, _)| Some(*code) == compression) {
+            return Err(unsupported(format!("{name} compression")));
         }
         page.shape.raster_bytes()?;
         page.read_sample_format(photometric)?;
@@ -173,15 +217,15 @@ impl<'a> Page<'a> {
 
     fn read_sample_format(&mut self, photometric: u16) -> Result<(), ImageError> {
         self.samples = self.number(Tag::SamplesPerPixel).unwrap_or(1) as usize;
-        self.bits = self.number(Tag::BitsPerSample).unwrap_or(1) as usize;
         self.is_planar = self.number(Tag::PlanarConfiguration) == Some(2);
         self.is_jpeg = self.number(Tag::Compression) == Some(COMPRESSION_JPEG);
-        if self.number(Tag::SampleFormat).is_some_and(|format| format != 1) {
-            return Err(unsupported("signed or floating-point samples"));
-        }
-        if !matches!(self.bits, 1 | 2 | 4 | 8 | 16) || self.is_jpeg && self.bits != 8 {
-            return Err(unsupported(format!("{} bits per sample", self.bits)));
-        }
+        let bits = self.number(Tag::BitsPerSample).unwrap_or(1) as usize;
+        let sample_format = self.number(Tag::SampleFormat).unwrap_or(1);
+        self.sample = match SampleType::new(sample_format, bits) {
+            Some(sample) if bits == 8 || !self.is_jpeg => sample,
+            _ if sample_format > 3 => return Err(unsupported("complex or untyped samples")),
+            _ => return Err(unsupported(format!("{bits} bits per sample"))),
+        };
         self.model = match photometric {
             0 => Model::InvertedGrey,
             1 => Model::Grey,
@@ -194,8 +238,11 @@ impl<'a> Page<'a> {
                 Model::Cmyk
             }
             6 if self.has_plain_ycbcr() => Model::YCbCr,
-            6 => return Err(unsupported("this kind of YCbCr")),
-            8..=10 => return Err(unsupported("Lab colours")),
+            6 => return Err(unsupported("YCbCr that is subsampled, or not as JPEG defines it")),
+            8 | 9 if self.sample.is_full_range() && bits >= 8 => {
+                Model::Lab { is_signed: photometric == 8 }
+            }
+            8..=10 => return Err(unsupported("this kind of Lab colours")),
             _ => return Err(unsupported(format!("photometric interpretation {photometric}"))),
         };
         let colours = self.model.samples();
@@ -214,7 +261,7 @@ impl<'a> Page<'a> {
         self.shape.colours =
             if matches!(self.model, Model::Grey | Model::InvertedGrey) { 1 } else { 3 };
         let keeps_depth = matches!(self.model, Model::Grey | Model::InvertedGrey | Model::Rgb);
-        self.shape.sample_bytes = if self.bits == 16 && keeps_depth { 2 } else { 1 };
+        self.shape.sample_bytes = if bits >= 16 && keeps_depth { 2 } else { 1 };
         Ok(())
     }
 
@@ -236,7 +283,10 @@ impl<'a> Page<'a> {
 
     fn palette(&mut self) -> Option<Vec<[u8; 3]>> {
         let map = self.numbers(Tag::ColorMap);
-        let count = 1 << self.bits;
+        if !self.sample.is_full_range() {
+            return None;
+        }
+        let count = 1 << self.sample.bits;
         // Some writers store 8-bit values instead of 16-bit values.
         let shift = if map.iter().all(|&value| value < 256) { 0 } else { 8 };
         let entry = |index| [0, 1, 2].map(|colour| (map[colour * count + index] >> shift) as u8);
@@ -256,7 +306,7 @@ impl<'a> Page<'a> {
         };
         let is_plain = is_default(TAG_YCBCR_COEFFICIENTS, &[0.299, 0.587, 0.114])
             && is_default(TAG_REFERENCE_BLACK_WHITE, &[0.0, 255.0, 128.0, 255.0, 128.0, 255.0]);
-        is_plain && self.bits == 8 && self.numbers(Tag::ChromaSubsampling) == [1, 1]
+        is_plain && self.sample.bits == 8 && self.numbers(Tag::ChromaSubsampling) == [1, 1]
     }
 
     /// Returns the directories that follow the first one.
@@ -336,7 +386,27 @@ impl<'a> Page<'a> {
         let width = self.decoder.chunk_dimensions().0;
         let height = self.chunk_rows();
         Shape { width, height, ..self.shape }.raster_bytes()?;
-        Ok((width as usize * self.chunk_samples() * self.bits).div_ceil(8) * height as usize)
+        Ok(self.stored_row_bytes(width as usize) * height as usize)
+    }
+
+    /// Returns the size of a chunk's row with `width` pixels.
+    fn stored_row_bytes(&self, width: usize) -> usize {
+        (width * self.chunk_samples() * self.sample.bits).div_ceil(8)
+    }
+
+    /// Returns a bound for the window of the first chunk (RFC 8878, section 3.1.1.1.2), and for
+    /// the buffers beside it.
+    fn zstd_window_bytes(&mut self, file: &[u8]) -> u64 {
+        const SINGLE_SEGMENT: u8 = 0x20;
+        const BUFFER_BYTES: u64 = 1 << 20;
+        let first = self.coded_chunks(file).and_then(|chunks| chunks.first().copied());
+        let window = match first {
+            Some(&[_, _, _, _, flags, size, ..]) if flags & SINGLE_SEGMENT == 0 => {
+                (8 + u64::from(size & 7)) << (7 + (size >> 3))
+            }
+            _ => self.chunk_bytes().unwrap_or_default() as u64,
+        };
+        window + BUFFER_BYTES
     }
 
     /// Returns the coded chunks, or `None` if the file is truncated.
@@ -357,9 +427,13 @@ impl<'a> Page<'a> {
             return None;
         }
         let (_, photometric) = Source::new(file)?;
-        let is_big_endian = self.bits == 16 && file.starts_with(b"MM");
+        let SampleType { kind, bits } = self.sample;
+        let is_big_endian = bits >= 16 && file.starts_with(b"MM");
         let mut numbers =
-            vec![photometric.into(), is_big_endian.into(), self.bits as u64, self.is_planar.into()];
+            vec![photometric.into(), is_big_endian.into(), bits as u64, self.is_planar.into()];
+        if kind != NumberKind::Unsigned {
+            numbers.push(kind as u64);
+        }
         numbers.extend(
             [Tag::Compression, Tag::Predictor, Tag::FillOrder, Tag::SamplesPerPixel]
                 .map(|tag| self.number(tag).unwrap_or(1)),
@@ -392,14 +466,36 @@ impl<'a> Page<'a> {
     fn read_samples(&mut self) -> Result<Vec<u8>, ImageError> {
         let colours = if self.model == Model::Cmyk { 4 } else { self.shape.colours };
         let canvas = Shape { colours, ..self.shape };
+        let levels = if self.sample.is_full_range() { None } else { Some(self.measure_levels()?) };
         let mut raster = vec![0; canvas.raster_bytes()?];
+        self.for_each_row(|page, row| {
+            let start = row.y * canvas.row_bytes() + row.left * canvas.pixel_bytes();
+            let pixels = &mut raster[start..][..row.width * canvas.pixel_bytes()];
+            page.unpack_row(&row, levels, pixels, canvas);
+        })?;
+        Ok(raster)
+    }
+
+    /// Decodes the image once, to find the values of black and white.
+    fn measure_levels(&mut self) -> Result<Levels, ImageError> {
+        let mut statistics = Statistics::default();
+        self.for_each_row(|page, row| {
+            for index in 0..row.width * page.chunk_samples() {
+                statistics.add(page.sample.value(page.sample.code(row.stored, index)));
+            }
+        })?;
+        Ok(statistics.levels(self.sample))
+    }
+
+    /// Decompresses all chunks, and calls `visit` with each of their rows within the image.
+    fn for_each_row(&mut self, mut visit: impl FnMut(&Self, ChunkRow)) -> Result<(), ImageError> {
         let mut chunk = vec![0; self.chunk_bytes()?];
         let is_reversed = self.number(Tag::FillOrder) == Some(2) && !self.is_jpeg;
         self.decoder.inner().reverses_bits = is_reversed;
         let chunk_width = self.decoder.chunk_dimensions().0;
         let chunk_rows = self.chunk_rows();
-        let across = canvas.width.div_ceil(chunk_width);
-        let per_plane = across * canvas.height.div_ceil(chunk_rows);
+        let across = self.shape.width.div_ceil(chunk_width);
+        let per_plane = across * self.shape.height.div_ceil(chunk_rows);
         let planes = (self.samples / self.chunk_samples()) as u32;
         for index in 0..per_plane.saturating_mul(planes) {
             self.decoder.read_chunk_bytes(index, &mut chunk).map_err(convert)?;
@@ -407,48 +503,56 @@ impl<'a> Page<'a> {
             let position = index % per_plane;
             let left = position % across * chunk_width;
             let top = position / across * chunk_rows;
-            let width = chunk_width.min(canvas.width - left) as usize;
-            let stored = chunk.chunks_exact((width * self.chunk_samples() * self.bits).div_ceil(8));
-            let rows =
-                raster[top as usize * canvas.row_bytes()..].chunks_exact_mut(canvas.row_bytes());
-            for (row, stored) in rows.zip(stored).take(chunk_rows as usize) {
-                let row = &mut row[left as usize * canvas.pixel_bytes()..];
-                self.unpack_row(stored, plane, &mut row[..width * canvas.pixel_bytes()], canvas);
+            let width = chunk_width.min(self.shape.width - left) as usize;
+            let rows = chunk.chunks_exact(self.stored_row_bytes(width));
+            for (y, stored) in (top..self.shape.height).zip(rows).take(chunk_rows as usize) {
+                visit(self, ChunkRow { stored, plane, left: left as usize, y: y as usize, width });
             }
         }
-        Ok(raster)
+        self.decoder.inner().reverses_bits = false;
+        Ok(())
     }
 
-    /// Copies one row of a chunk into the raster. `plane` is the index of the chunk's first sample.
-    fn unpack_row(&self, stored: &[u8], plane: usize, row: &mut [u8], canvas: Shape) {
+    /// Copies one row of a chunk into its `pixels` of the raster.
+    fn unpack_row(&self, row: &ChunkRow, levels: Option<Levels>, pixels: &mut [u8], canvas: Shape) {
         let count = self.chunk_samples();
-        let bits = self.bits;
-        let sample_bytes = usize::from(canvas.sample_bytes);
-        let max = ((1_u32 << bits) - 1) as u16;
-        let code_at = |index: usize| match bits {
-            16 => u16::from_ne_bytes([stored[2 * index], stored[2 * index + 1]]),
-            _ => u16::from(stored[index * bits / 8] >> (8 - bits - index * bits % 8)) & max,
+        let code_max = u64::MAX >> (64 - self.sample.bits);
+        // A fixed-point factor with 16 bits after the point, which maps the highest code to 65535.
+        let factor = (u64::from(u16::MAX) << 16).div_ceil(code_max);
+        let to_16_bits = |code: u64| match levels {
+            Some(levels) => levels.scale(self.sample.value(code)),
+            None => ((code * factor) >> 16) as u16,
         };
-        let scale = u16::MAX / max;
         for offset in 0..count {
-            let is_alpha = self.alpha_index == Some(plane + offset);
-            let channel = match plane + offset {
+            let is_alpha = self.alpha_index == Some(row.plane + offset);
+            let channel = match row.plane + offset {
                 _ if is_alpha => usize::from(canvas.colours),
                 sample if sample < self.model.samples() => sample,
                 _ => continue,
             };
-            for (x, pixel) in row.chunks_exact_mut(canvas.pixel_bytes()).enumerate() {
-                let code = code_at(x * count + offset);
+            for (x, pixel) in pixels.chunks_exact_mut(canvas.pixel_bytes()).enumerate() {
+                let code = self.sample.code(row.stored, x * count + offset);
                 match &self.model {
                     Model::Palette(palette) if !is_alpha => {
-                        pixel[..3].copy_from_slice(&palette[usize::from(code)])
+                        pixel[..3].copy_from_slice(&palette[code as usize])
                     }
-                    _ if sample_bytes == 1 => pixel[channel] = ((code * scale) >> 8) as u8,
-                    _ => pixel[2 * channel..][..2].copy_from_slice(&code.to_be_bytes()),
+                    _ if canvas.sample_bytes == 1 => pixel[channel] = (to_16_bits(code) >> 8) as u8,
+                    _ => pixel[2 * channel..][..2].copy_from_slice(&to_16_bits(code).to_be_bytes()),
                 }
             }
         }
     }
+}
+
+/// One row of a decompressed chunk, and its place in the image.
+struct ChunkRow<'a> {
+    stored: &'a [u8],
+    /// The index of the chunk's first sample in a pixel.
+    plane: usize,
+    left: usize,
+    y: usize,
+    /// In pixels, without the padding of a tile.
+    width: usize,
 }
 
 /// Reads a file as if its first image had the photometric interpretation BlackIsZero.

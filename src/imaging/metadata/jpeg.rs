@@ -44,11 +44,24 @@ pub fn filter_jpeg(
     if stored_profile.is_some() && profile.is_none() {
         fields.report(Loss::ColourProfile);
     }
-    let orientation = raw.blocks.exif.iter().find_map(|block| Orientation::from_exif_chunk(block));
-    let orientation = orientation.unwrap_or(Orientation::NoTransforms);
+    let orientation = jpeg_orientation(file);
     let anonymous = profile.filter(|_| policy.hides_sender(output)).and_then(icc::anonymous);
     let copy = rebuild(file, raw.jfif, orientation, anonymous.as_deref().or(profile), &fields);
     (copy, [container_losses(file), fields.losses].concat())
+}
+
+/// Returns the first orientation in the EXIF segments before the image data.
+pub(crate) fn jpeg_orientation(file: &[u8]) -> Orientation {
+    let header = primary_segments(file).take_while(|segment| segment.kind != SOS);
+    let segments = header.filter(|segment| segment.kind == APP1);
+    let mut blocks = segments.filter_map(|segment| exif_block(segment.content(file)));
+    blocks.find_map(Orientation::from_exif_chunk).unwrap_or(Orientation::NoTransforms)
+}
+
+/// Returns the EXIF data in the content of an APP1 segment, if it has any.
+fn exif_block(content: &[u8]) -> Option<&[u8]> {
+    // Some cameras pad the identifier with another byte than zero.
+    content.strip_prefix(&EXIF[..5])?.get(1..)
 }
 
 /// Returns an upright JPEG that we encoded, with this metadata. Leaves out a profile of another
@@ -145,8 +158,7 @@ impl<'a> RawMetadata<'a> {
                     raw.jfif = after(JFIF).and_then(<[u8]>::first_chunk).copied();
                 }
                 APP1 => {
-                    // Some cameras pad the identifier with another byte than zero.
-                    push(&mut raw.blocks.exif, after(&EXIF[..5]).and_then(|rest| rest.get(1..)));
+                    push(&mut raw.blocks.exif, exif_block(content));
                     push(&mut raw.blocks.xmp, after(XMP));
                 }
                 APP2 => {

@@ -33,10 +33,13 @@ pub use self::chunks::Chunk;
 pub(crate) use self::chunks::SIGNATURE;
 pub use self::convert::ImageMetadata;
 pub use self::jpeg::filter_jpeg;
+pub(crate) use self::jpeg::jpeg_orientation;
 pub(crate) use self::memory::{png_metadata_bytes, reading_bytes};
 pub use self::policy::{MetadataPolicy, OutputKind};
 pub use self::position::{has_free_text, has_position};
 pub use self::rgb_space::RgbSpace;
+#[cfg(feature = "heavy-codecs")]
+pub(crate) use self::rgb_space::lab_to_srgb;
 
 use crate::loss::Loss;
 

@@ -135,6 +135,19 @@ fn fixed(data: &[u8], at: usize) -> Option<f32> {
     Some(i32::from_be_bytes(*data.get(at..)?.first_chunk()?) as f32 / 65536.0)
 }
 
+/// Converts L*a*b* with the white point D50 (CIE 15, section 8.2.1) to sRGB samples from 0 to 1.
+#[cfg(feature = "heavy-codecs")]
+pub(crate) fn lab_to_srgb([lightness, a, b]: [f32; 3]) -> [f32; 3] {
+    const D50: [f32; 3] = [0.9642, 1.0, 0.8249];
+    const KNEE: f32 = 6.0 / 29.0;
+    let expand =
+        |it: f32| if it > KNEE { it.powi(3) } else { 3.0 * KNEE * KNEE * (it - 4.0 / 29.0) };
+    let y = (lightness + 16.0) / 116.0;
+    let compressed = [y + a / 500.0, y, y - b / 200.0];
+    let xyz = std::array::from_fn(|axis| D50[axis] * expand(compressed[axis]));
+    XYZ_TO_SRGB.map(|row| crate::colour::light_to_srgb(dot(row, xyz).clamp(0.0, 1.0)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

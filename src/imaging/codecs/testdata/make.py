@@ -40,7 +40,9 @@ image.save("frames.tif", compression="tiff_lzw", **more)
 image.convert("CMYK").save("cmyk.jpg", quality=95, optimize=True)
 image.convert("CMYK").save("cmyk.tif", compression="tiff_adobe_deflate")
 image.resize((2, 2)).save("raw.tif", tiffinfo={50706: struct.pack("4B", 1, 4, 0, 0)})
-image.resize((2, 2)).convert("F").save("float.tif")
+image.convert("L").convert("F").save("float_255.tif", compression="tiff_adobe_deflate")
+image.convert("L").convert("I").save("signed_255.tif", compression="tiff_adobe_deflate")
+image.convert("1").save("group3.tif", compression="group3")
 
 with tempfile.TemporaryDirectory() as work:
     for name in ["i.png", "i.ppm", "i.tif"]:
@@ -67,6 +69,15 @@ with tempfile.TemporaryDirectory() as work:
         convert $W/i.png -compress zip -units PixelsPerInch -density 204x98 credit.tif
         exiftool -overwrite_original -IPTC:By-line='Iris Iptc' -ExifIFD:LensModel='Long Lens' \\
             -GPSLatitude=1 credit.tif
+        tiff() { name=$1; shift; convert $W/i.png -type truecolor -compress zip "$@" $name.tif; }
+        tiff zstd -compress zstd
+        tiff webp -compress webp -define webp:lossless=true -quality 100
+        convert $W/i.png -colorspace Lab -depth 8 -compress zip lab.tif
+        tiff half -define quantum:format=floating-point -depth 16
+        tiff float -define quantum:format=floating-point -depth 32
+        tiff signed -define quantum:format=signed -depth 16
+        tiff wide -depth 32
+        tiff six_bits -depth 6
         tiffcp -c jpeg:95 -r 16 $W/i.tif jpeg.tif
         rm -f rated_*
         exiftool -m -api Compact=NoPadding -XMP:Rating=5 -o rated_%f.%e \\

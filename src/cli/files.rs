@@ -8,9 +8,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::format::{self, SNIFF_BYTES, sniff};
 pub use stegcluster_platform::draft::parent_dir;
+use stegcluster_platform::text_file;
 use zeroize::Zeroizing;
 
 /// The file name that stands for standard input or output.
@@ -176,14 +178,21 @@ fn read_checked(path: &Path, bytes_max: u64, check: fn(&[u8]) -> Result<()>) -> 
     Ok(content)
 }
 
-/// Reads a token from the first line of a file, without a byte order mark. Secrets are never passed
-/// as flags, which are visible in the process list.
+/// Reads a text file, or all of standard input. See [`text_file::read`].
+pub fn read_text(path: &Path, bytes_max: u64) -> Result<Zeroizing<String>, ReadError> {
+    let text = if is_stdio(path) {
+        text_file::read(io::stdin(), bytes_max)
+    } else {
+        text_file::read_path(path, bytes_max)
+    };
+    text.map_err(|cause| ReadError::Io { path: path.to_owned(), cause })
+}
+
+/// Reads a token from the first line of a file. Secrets are never passed as flags, which are
+/// visible in the process list.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
-    let text = io::read_to_string(open(path)?).map(Zeroizing::new);
-    let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
-    Ok(Zeroizing::new(
-        text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().to_owned(),
-    ))
+    let text = read_text(path, TOKENS_FILE_BYTES_MAX)?;
+    Ok(Zeroizing::new(text.trim_start().lines().next().unwrap_or_default().to_owned()))
 }
 
 /// Returns true if `out` names a directory for the results of `inputs` files. It need not exist.

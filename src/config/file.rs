@@ -6,11 +6,13 @@ use clap::ValueHint;
 use itertools::Itertools as _;
 use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
+use stegcluster_platform::text_file;
 
 use crate::error::{ConfigError, Result, Source};
 use crate::layer::{Layer, keys_under, known_key};
 use crate::nodes::{Endpoint, PORT_DEFAULT};
 use crate::user_dirs::expand_tilde;
+use crate::yaml::{self, YamlError};
 use crate::{phase1, settings};
 
 impl Layer {
@@ -18,8 +20,8 @@ impl Layer {
     pub fn from_file(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let unreadable = |cause| ConfigError::Unreadable { path: name.clone(), cause };
-        let mut layer =
-            Self::from_yaml(&name, &std::fs::read_to_string(path).map_err(unreadable)?)?;
+        let text = text_file::read_path(path, yaml::FILE_BYTES_MAX).map_err(unreadable)?;
+        let mut layer = Self::from_yaml(&name, &text)?;
         let mut dir = std::path::absolute(path).map_err(unreadable)?;
         dir.pop();
         for setting in settings::all().filter(|it| it.get_value_hint() == ValueHint::AnyPath) {
@@ -36,20 +38,8 @@ impl Layer {
 
     /// Parses the text of a configuration file. `path` is for error messages.
     pub fn from_yaml(path: &str, text: &str) -> Result<Self> {
-        // Editors on Windows may write a byte order mark.
-        let text = text.trim_start_matches('\u{feff}');
         let file = YamlFile { path, text };
-        let mut root: Value = serde_yaml::from_str(text).map_err(|error| {
-            let line = error.location().map(|location| location.line());
-            let at = Source::File { path: path.to_owned(), line };
-            // Remove the line number, because `at` shows it already.
-            let cause = error.to_string();
-            let cause = cause.split(" at line ").next().unwrap_or(&cause);
-            let cause = format!(
-                "this is not valid YAML: {cause}; check the indentation and the quotes there"
-            );
-            ConfigError::Syntax { at, cause }
-        })?;
+        let mut root = yaml::parse(text).map_err(|error| file.syntax_error(&error))?;
         let mut layer = Self::default();
         match &mut root {
             Value::Null => {}
@@ -156,6 +146,19 @@ impl YamlFile<'_> {
         found.map(|at| at + 1)
     }
 
+    fn syntax_error(&self, error: &YamlError) -> ConfigError {
+        let at = |line| Source::File { path: self.path.to_owned(), line };
+        let YamlError::Invalid(error) = error else {
+            return ConfigError::Syntax { at: at(None), cause: error.to_string() };
+        };
+        // Remove the line number, because the source shows it already.
+        let cause = error.to_string();
+        let cause = cause.split(" at line ").next().unwrap_or(&cause);
+        let cause =
+            format!("this is not valid YAML: {cause}; check the indentation and the quotes there");
+        ConfigError::Syntax { at: at(error.location().map(|location| location.line())), cause }
+    }
+
     fn error(&self, key: &str, cause: String) -> ConfigError {
         ConfigError::Value { at: self.source(key), key: key.to_owned(), cause }
     }
@@ -240,8 +243,13 @@ log: {format: json, filter: debug}
 
     #[test]
     fn a_file_from_windows_is_read() {
-        let text = "\u{feff}cluster: demo\r\nlog: {format: json}\r\n";
-        assert!(Layer::from_yaml("cluster.yaml", text).unwrap().has("cluster"));
+        let text = "\u{feff}cluster: 2027.10\r\nlog: {format: json}\r\n";
+        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect_vec();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [text.as_bytes(), &utf16] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(Layer::from_file(file.path()).unwrap().text("cluster"), Some("2027.10"));
+        }
     }
 
     #[test]

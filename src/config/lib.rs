@@ -34,6 +34,7 @@ mod timings;
 mod tls;
 pub mod user_dirs;
 mod values;
+mod yaml;
 
 pub use self::error::{ConfigError, Source};
 pub use self::layer::Layer;

@@ -40,10 +40,10 @@ pub fn variant<T: DeserializeOwned>(text: &str) -> Result<T, ValueError> {
 }
 
 pub fn switch(text: &str) -> Result<bool, String> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        other => Err(format!("{other:?} is neither true nor false")),
+        _ => Err(format!("{text:?} is neither true nor false")),
     }
 }
 

@@ -3,7 +3,7 @@
 //! `http::auth` decides which request needs which role. Only SHA-256 digests of tokens are kept,
 //! and tokens are never printed. `tokens` parses the operator's file.
 
-use std::fs::{self, Permissions};
+use std::fs::Permissions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,6 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use parking_lot::RwLock;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
-use zeroize::Zeroizing;
 
 pub use super::tokens::{Principal, Role, TokensError, is_token};
 
@@ -137,10 +136,7 @@ fn read_at_start(path: &Path) -> Result<TokenTable, AccessError> {
 }
 
 fn read(path: &Path) -> Result<TokenTable, TokensError> {
-    if fs::metadata(path)?.len() > TOKENS_FILE_BYTES_MAX {
-        return Err(TokensError::TooLarge);
-    }
-    Zeroizing::new(fs::read_to_string(path)?).parse()
+    crate::text_file::read_path(path, TOKENS_FILE_BYTES_MAX)?.parse()
 }
 
 fn check_permissions(path: &Path, warnings: &Warnings) {

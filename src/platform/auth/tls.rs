@@ -1,5 +1,6 @@
 //! Serves the operator's certificate on the client port, with TLS 1.3 (RFC 8446).
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,8 +9,10 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, version};
+use zeroize::Zeroizing;
 
-use super::{CredentialError, permission_warning};
+use super::{CredentialError, FILE_BYTES_MAX, permission_warning};
+use crate::text_file;
 
 /// The PEM files (RFC 7468) for HTTPS.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +80,7 @@ impl Tls {
 
 fn load(files: &TlsFiles) -> Result<LoadedCertificate, CredentialError> {
     let chain = read_chain(&files.cert)?;
-    let key = PrivateKeyDer::from_pem_slice(&super::read(&files.key)?)
+    let key = PrivateKeyDer::from_pem_slice(read_pem(&files.key)?.as_bytes())
         .map_err(|_| CredentialError::unusable(&files.key, "holds no private key in PEM form"))?;
     let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])
@@ -104,11 +107,21 @@ pub fn read_certificate(file: &Path) -> Option<Vec<u8>> {
 
 /// Reads the certificates in `file`, in order. Fails unless there is at least one.
 pub(super) fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&super::read(file)?).collect();
+    let pem = read_pem(file)?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match chain {
         Ok(chain) if !chain.is_empty() => Ok(chain),
         Ok(_) | Err(_) => Err(CredentialError::unusable(file, "holds no certificate in PEM form")),
     }
+}
+
+fn read_pem(file: &Path) -> Result<Zeroizing<String>, CredentialError> {
+    text_file::read_path(file, FILE_BYTES_MAX).map_err(|cause| match cause.kind() {
+        ErrorKind::InvalidData => {
+            CredentialError::unusable(file, "is not in PEM form, or not saved as UTF-8 text")
+        }
+        _ => CredentialError::Unreadable { file: file.to_owned(), cause },
+    })
 }
 
 pub(super) fn provider() -> Arc<CryptoProvider> {

@@ -45,8 +45,6 @@ pub struct Principal {
 pub enum TokensError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("larger than {} bytes", stegcluster_api::limits::TOKENS_FILE_BYTES_MAX)]
-    TooLarge,
     #[error("more than {TOKENS_MAX} tokens")]
     TooMany,
     #[error("there is no token in it")]

@@ -1,8 +1,9 @@
 //! Reads and verifies a backup as a stream.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{FORMAT, FORMAT_OLDEST, RecordId};
@@ -57,7 +58,8 @@ pub struct BackupSummary {
 }
 
 /// Calls `visit` with every record of a backup, and with the head of the chain after that record.
-/// Keeps up to 48 bytes per record in memory, and the ids of erased records.
+/// Keeps up to 48 bytes per record in memory, and the ids of erased records. A byte order mark,
+/// UTF-16 and the line ends of Windows change nothing.
 ///
 /// The checksum is at the end of the file, so records that were visited before an error may be
 /// corrupt. To avoid that, read the file twice: first to check it, then to use the records.
@@ -65,6 +67,8 @@ pub fn read<E: From<BackupError>>(
     reader: &mut dyn BufRead,
     visit: &mut dyn FnMut(Record, ChainHead) -> Result<(), E>,
 ) -> Result<BackupSummary, E> {
+    let utf8 = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(reader);
+    let reader = &mut BufReader::new(utf8);
     let mut lines = Lines { reader, line: Vec::new(), number: 0, crc: crc32fast::Hasher::new() };
     let header = lines.header()?;
     let keys: BTreeSet<_> = header.key_ids.iter().collect();
@@ -116,6 +120,9 @@ impl Lines<'_> {
         self.line.clear();
         self.number += 1;
         (&mut self.reader).take(RESTORE_BYTES_MAX as u64).read_until(b'\n', &mut self.line)?;
+        while self.line.ends_with(b"\r\n") {
+            self.line.remove(self.line.len() - 2);
+        }
         Ok(())
     }
 
@@ -169,11 +176,18 @@ impl Lines<'_> {
     }
 
     fn trailer(mut self, records: u64) -> Result<(), BackupError> {
+        // An editor may remove the last newline. A truncated trailer lacks its brace too.
+        if self.line.ends_with(b"}") {
+            self.line.push(b'\n');
+        }
         let trailer: ExportTrailer = self.parse()?;
         if (trailer.records, trailer.crc32) != (records, self.crc.clone().finalize()) {
             return Err(BackupError::Corrupt);
         }
         self.advance()?;
+        while self.line == b"\n" {
+            self.advance()?;
+        }
         if !self.line.is_empty() {
             return Err(self.invalid("it was appended after the final checksum line"));
         }

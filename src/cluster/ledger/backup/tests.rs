@@ -81,11 +81,23 @@ fn every_byte_is_covered_despite_a_recomputed_checksum() {
             assert!(verify(&forged).is_err(), "{}", String::from_utf8_lossy(&forged));
         }
     }
-    for end in (0..file.len()).rev().step_by(13) {
+    for end in (0..file.len() - 1).rev().step_by(13) {
         assert!(verify(&file[..end]).is_err(), "truncated at {end}");
     }
     assert!(matches!(verify(file.replace("anna", "anne")), Err(BackupError::Corrupt)));
-    assert!(matches!(verify(file + "\n"), Err(BackupError::InvalidLine { line: 5, .. })));
+    assert!(matches!(verify(file + "\n{}"), Err(BackupError::InvalidLine { line: 6, .. })));
+}
+
+#[test]
+fn journey_through_windows_changes_nothing() {
+    let records = vec![copy("a"), copy("b")];
+    let file = backup(&records);
+    let windows = format!("\u{feff}{}", file.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let blank_line = format!("{windows}\r\n");
+    for form in [windows.as_bytes(), &utf16, file.trim_end().as_bytes(), blank_line.as_bytes()] {
+        assert_eq!(verify(form).unwrap().0, records);
+    }
 }
 
 #[test]

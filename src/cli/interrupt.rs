@@ -3,12 +3,14 @@
 //!
 //! A command ends at once, unless it takes over with [`cancel_signal`] or [`take_over`].
 
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use stegcluster_ops::client::{Interrupt, StopSignal};
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_server::node::signals;
@@ -22,6 +24,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(Interrupt::default);
 /// How long after a signal the process exits. `None` leaves that to the command.
 static EXIT_DELAY: Mutex<Option<Duration>> = Mutex::new(Some(Duration::ZERO));
+/// The terminal and its settings, while a prompt has changed them.
+static CHANGED_TERMINAL: Mutex<Option<(File, Termios)>> = Mutex::new(None);
 
 /// Installs the signal handler. Call it only once.
 pub fn install() -> anyhow::Result<()> {
@@ -29,10 +33,24 @@ pub fn install() -> anyhow::Result<()> {
         INTERRUPT.raise();
         let Some(delay) = *EXIT_DELAY.lock() else { return };
         sleep_blocking(delay);
+        if let Some((terminal, settings)) = &*CHANGED_TERMINAL.lock() {
+            // After a hangup, there is no terminal to restore.
+            let _ = tcsetattr(terminal, OptionalActions::Now, settings);
+        }
         #[expect(clippy::disallowed_methods, reason = "the main thread is blocked or computing")]
         std::process::exit(report().into());
     };
     signals::on_stop(on_signal, || {}).context("cannot catch Ctrl-C")
+}
+
+/// Runs `prompt`, which changes the settings of `terminal`. A signal that ends the process
+/// meanwhile restores them.
+pub fn restoring<T>(terminal: File, prompt: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let settings = tcgetattr(&terminal)?;
+    *CHANGED_TERMINAL.lock() = Some((terminal, settings));
+    let result = prompt();
+    *CHANGED_TERMINAL.lock() = None;
+    result
 }
 
 /// Returns a signal for a command that ends as soon as its requests are cancelled.

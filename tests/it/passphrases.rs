@@ -272,3 +272,15 @@ fn extract_does_not_ask_a_script() {
         assert!(screen.contains(NO_PAYLOAD) && !screen.contains("Passphrase"), "{screen}");
     }
 }
+
+#[test]
+fn signal_at_the_prompt_leaves_the_terminal_as_it_was() {
+    if !has_terminal() {
+        return;
+    }
+    let dir = Workspace::new();
+    let terminate = format!("({AWAIT_MUTED}; kill $(cat pid)) &");
+    let embed = "sh -c 'echo $$ >pid; exec $EMBED note.txt -p --out a.png'";
+    let screen = on_terminal(&dir, &format!("{terminate} {embed}"), &[]);
+    assert!(screen.ends_with("exit 130"), "{screen}");
+}

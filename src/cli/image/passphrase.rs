@@ -219,7 +219,8 @@ pub fn ask(prompt: &str) -> Result<Option<Passphrase>> {
 
 /// Shows `prompt` on the terminal, and reads a line without echo. Returns `None` after Ctrl-D.
 fn read_line(prompt: &str) -> Result<Option<Zeroizing<String>>> {
-    let line = match rpassword::prompt_password(prompt) {
+    let ask = |terminal| interrupt::restoring(terminal, || rpassword::prompt_password(prompt));
+    let line = match terminal().and_then(ask) {
         Ok(line) => Zeroizing::new(line),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(error) => {

@@ -1,13 +1,14 @@
 //! Requests and responses for embed, extract, mark, capacity and records.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::Error as _;
+use serde::{Deserialize, Serialize, Serializer};
 use stegcluster_types::{
     EmbedSummary, Robustness, RobustnessCheck, Signal, Warning, display_as_json,
 };
 use utoipa::ToSchema;
 
 use crate::ident::{NodeName, RecordId};
-use crate::record::{Durability, Recipient, Record, TIME_MS_MAX};
+use crate::record::{Durability, Recipient, Record, TIME_MS_MAX, Title, is_joiner};
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -93,7 +94,7 @@ pub struct ExtractResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
     /// The fields of the record itself.
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "serialize_with_joiners")]
     pub record: Record,
     /// `record.time_ms` as RFC 3339, in UTC.
     #[schema(format = DateTime)]
@@ -101,6 +102,27 @@ pub struct RecordView {
     /// What the watermark consists of. Absent if the image has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<Signal>,
+}
+
+/// Serializes `record` with the joiners of its names, instead of the escapes that it stores.
+fn serialize_with_joiners<S: Serializer>(
+    record: &Record,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mark = record.mark.as_ref();
+    let names = [
+        ("for", mark.and_then(|mark| mark.recipient.as_ref()).map(Recipient::as_str)),
+        ("title", mark.and_then(|mark| mark.title.as_ref()).map(Title::as_str)),
+    ];
+    let has_joiner = |name: Option<&str>| name.is_some_and(|name| name.contains(is_joiner));
+    if !names.iter().any(|(_, name)| has_joiner(*name)) {
+        return record.serialize(serializer);
+    }
+    let mut json = serde_json::to_value(record).map_err(S::Error::custom)?;
+    for (field, name) in names.into_iter().filter(|(_, name)| has_joiner(*name)) {
+        json["mark"][field] = name.into();
+    }
+    json.serialize(serializer)
 }
 
 impl RecordView {
@@ -169,37 +191,6 @@ pub struct MarkResponse {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(required, content_encoding = "base64")]
     pub image_b64: String,
-}
-
-/// Returns the default name of a watermarked copy: `photo.press.jpg` for `photo.jpg` and `press`.
-/// In the recipient's name, characters that file systems or shells may not accept become `_`.
-pub fn copy_name(file_name: &str, recipient: &Recipient, media_type: &str) -> String {
-    const RECIPIENT_CHARS_MAX: usize = 48;
-    let (stem, extension) = stem_and_extension(file_name, media_type);
-    let safe = |c: char| if c.is_alphanumeric() || "-_.@+".contains(c) { c } else { '_' };
-    let recipient: String =
-        recipient.as_str().chars().take(RECIPIENT_CHARS_MAX).map(safe).collect();
-    format!("{stem}.{recipient}.{extension}")
-}
-
-/// Returns the name of a copy in its recipient's directory: the original's name, with an extension
-/// that suits `media_type`.
-pub fn delivered_name(file_name: &str, media_type: &str) -> String {
-    let (stem, extension) = stem_and_extension(file_name, media_type);
-    format!("{stem}.{extension}")
-}
-
-/// Splits the last component of `file_name`. Replaces an extension that misstates `media_type`.
-fn stem_and_extension<'a>(file_name: &'a str, media_type: &str) -> (&'a str, &'a str) {
-    let name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
-    let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
-    let suitable: &[&str] = match media_type {
-        "image/jpeg" => &["jpg", "jpeg", "jpe", "jfif"],
-        "image/webp" => &["webp"],
-        _ => &["png"],
-    };
-    let is_suitable = suitable.iter().any(|it| it.eq_ignore_ascii_case(extension));
-    (stem, if is_suitable { extension } else { suitable[0] })
 }
 
 /// Response to `GET /api/v1/records`.

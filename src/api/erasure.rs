@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ident::{NodeName, RecordId};
-use crate::record::Recipient;
+use crate::record::{Recipient, serialize_shown};
 
 /// Asks the cluster to erase a name.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetRequest {
-    /// The whole name. Case does not matter.
+    /// The whole name. Case does not matter. `Name <address>` chooses one of several people, and
+    /// `Name <>` the one without a mail address.
     #[serde(rename = "for")]
     pub recipient: Recipient,
 }
@@ -20,8 +21,17 @@ pub struct ForgetRequest {
 /// What was erased, and where the name may remain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ForgetResponse {
-    /// True if `unconfirmed`, `ids_with_name` and `similar` are empty.
+    /// True if `namesakes`, `unconfirmed`, `ids_with_name` and `similar` are empty.
     pub complete: bool,
+    /// The recipient that was erased, with the mail address that the records had. Absent if no
+    /// record had this recipient.
+    #[serde(rename = "for", default, skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "serialize_shown")]
+    pub erased: Option<Recipient>,
+    /// If the name fits several people, nothing is erased, and this lists up to 100 of them. Repeat
+    /// the request with one of these texts.
+    #[serde(default)]
+    pub namesakes: Vec<String>,
     /// The number of records that had this recipient.
     pub recipients: u64,
     /// The number of titles that contained the name.

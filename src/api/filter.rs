@@ -12,7 +12,7 @@ use crate::record::{Recipient, Record, TIME_MS_MAX};
 /// Conditions that a record must all meet. The default selects every record except test records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecordFilter {
-    /// The whole name, compared by [`Recipient::folded`].
+    /// The whole name. See [`Recipient::selects`].
     pub recipient: Option<Recipient>,
     /// The SHA-256 of the original, of the image that was made from it, or of a parent's original.
     pub image: Option<Digest>,
@@ -24,7 +24,7 @@ impl RecordFilter {
     /// Returns true if `record` meets all conditions.
     pub fn matches(&self, record: &Record) -> bool {
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
-        let is_for = |name: &Recipient| recipient.map(Recipient::folded) == Some(name.folded());
+        let is_for = |name: &Recipient| recipient.is_some_and(|recipient| name.selects(recipient));
         record.test_run.is_none()
             && self.since.is_none_or(|since| record.time_ms >= since.time_ms)
             && self.image.is_none_or(|image| record.images().any(|it| it == image))

@@ -79,8 +79,6 @@ macro_rules! string_newtype {
     };
 }
 
-pub(crate) use string_newtype;
-
 /// Defines a type for names that an operator chooses.
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {

@@ -87,7 +87,11 @@ fn repeated_run_makes_only_the_missing_copies() {
     office.expect(&format!("echo ida | {other_list}"), 0, "earlier copies for Weber, Tom");
 
     let swap = "cp new/out/Weber*/a.png new/out/ida";
-    office.expect(&format!("{swap}; {MARK}"), 1, "a copy for Weber, Tom; do not send it to ida");
+    office.expect(
+        &format!("{swap}; {MARK}"),
+        1,
+        "a copy for Weber, Tom <t@x.org>; do not send it to ida",
+    );
     assert!(!office.expect("cat new/out/manifest.csv", 0, "Weber").contains("ida/a.png"));
 }
 
@@ -139,6 +143,61 @@ fn namesake_in_another_mailing_gets_another_copy() {
     office.expect(&mark("max,b@y.org", "first"), 1, "address a@x.org, not b@y.org");
     office.expect(&mark(r"Max,a@x.org\nMax,b@y.org", "first"), 1, "would get its copies twice");
     assert_eq!(office.records(), 3);
+}
+
+#[test]
+fn namesakes_of_two_lists_are_traced_listed_and_erased_apart() {
+    let office = Office::new();
+    for (address, out) in [("a@x.org", "first"), ("b@y.org", "second")] {
+        let list = format!(r"printf 'Press;\r\n\r\nName;Posta\r\nTom Weber;{address}\r\n'");
+        let columns = r#"from the column "Name", and the addresses are from the column "Posta""#;
+        office.expect(&format!("{list} | $S mark kit --for-file - -o {out}"), 0, columns);
+    }
+    office.expect("$S mark kit --for 'Tom Weber <b@y.org>' -o second", 0, "kept 1 copy");
+    office.expect("$S trace second/'Tom Weber'/a.png", 0, "made for Tom Weber <b@y.org>");
+    let listed = office.expect("$S records list --for 'tom weber'", 0, "Tom Weber <a@x.org>");
+    assert!(listed.contains("Tom Weber <b@y.org>"), "{listed}");
+
+    let refusal =
+        office.expect("$S records forget --yes --for 'Tom Weber'", 1, "nothing was erased");
+    let choice = refusal.lines().last().unwrap();
+    office.expect(&format!("$S records forget --yes {choice}"), 0, "address b@y.org: recipients 1");
+    office.expect("$S trace first/'Tom Weber'/a.png", 0, "made for Tom Weber <a@x.org>");
+    office.expect("$S records forget --yes --for 'Tom Weber'", 0, "address a@x.org: recipients 1");
+}
+
+#[test]
+fn delivery_whose_records_lack_addresses_and_whose_paths_lack_marks_is_not_made_again() {
+    let office = Office::new();
+    office.expect(r"printf 'Ida Lind\nป้อม\n' | $S mark kit/a.png --for-file - -o out", 0, "");
+    let as_stored = r"mv out/a.ป้อม.png out/a.ป_อม.png
+        sed -i 's/a.ป้อม/a.ป_อม/; s/Ida Lind,/&i@x.org/' out/manifest.csv; cat out/manifest.csv";
+    let manifest = office.expect(as_stored, 0, "Ida Lind,i@x.org,a.Ida_Lind.png");
+    let list = r"printf 'name,email\nIda Lind,i@x.org\nป้อม,\n'";
+    office.expect(&format!("{list} | $S mark kit/a.png --for-file - -o out"), 0, "kept 2 copies");
+    assert_eq!((office.expect("cat out/manifest.csv", 0, ""), office.records()), (manifest, 2));
+}
+
+#[test]
+fn name_with_a_joiner_is_shown_as_it_is_spelled_and_stored_as_an_escape() {
+    let office = Office::new();
+    let name = "علی\u{200c}رضا";
+    office.expect(&format!("$S mark kit/a.png --for {name} --title {name}"), 0, name);
+    office.expect(&format!("$S trace kit/a.{name}.png"), 0, &format!("made for {name}"));
+    let json = office.expect(&format!("$S records list --for {name} --json"), 0, "");
+    let mark = &serde_json::from_str::<Value>(&json).unwrap()["record"]["mark"];
+    assert_eq!([&mark["for"], &mark["title"]], [name, name]);
+    let backup = office.expect("$S backup create --out b >/dev/null; cat b", 0, r"\\u{200c}");
+    assert!(!backup.contains('\u{200c}'));
+}
+
+#[test]
+fn suggested_name_can_be_pasted_into_a_shell() {
+    let office = Office::new();
+    office.expect(r#"$S mark kit/a.png --for "Anna O'Neil \$(echo x)""#, 0, "");
+    let note = office.expect("$S records list --for Anna", 0, "These are similar: ");
+    let (_, suggestion) = note.rsplit_once(": ").unwrap();
+    office.expect(&format!("$S records list --json --for {suggestion}"), 0, "O'Neil $(echo x)");
 }
 
 #[test]

@@ -1,47 +1,111 @@
-//! Reads a list without a header: one name on each line.
+//! Reads a list with one recipient on each line: a name, `Name <address>`, or an address.
 
-use super::{Entry, LineFault, ListError, has_address, is_address};
+use super::header::Header;
+use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
+use crate::mail_address::{has_address, is_address, split_mailbox};
+use crate::record::escape_invisible;
 
 /// What separates names, but is never part of one. The last three are Chinese and Japanese.
 const SEPARATORS: [char; 5] = [';', '\t', '，', '、', '；'];
 /// How a vCard, and a file in JSON, RTF or XML, begins.
 const OTHER_FORMAT_STARTS: [&str; 4] = ["BEGIN:VCARD", "[", "{", "<"];
 
-/// Returns the recipients in `text`. A list of bare mail addresses uses them as the names.
-pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Entry>, ListError> {
-    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
-    let lines: Vec<(usize, &str)> = lines.collect();
-    let Some(&(first_number, first_line)) = lines.first() else { return Ok(Vec::new()) };
-    if OTHER_FORMAT_STARTS.iter().any(|start| first_line.to_uppercase().starts_with(start)) {
-        return Err(LineFault::OtherFormat.at(first_number));
-    }
-    // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
-    let mut halves = lines.iter().filter_map(|(_, line)| line.split_once(", "));
-    let has_inverted_names = halves.any(|(before, after)| !may_be_two_names(before, after));
-    let has_addresses = has_address(first_line);
-    let mut entries = Vec::new();
-    for &(number, line) in &lines {
-        // Among names, an address may be a recipient, or belong to the name beside it.
-        if has_addresses || has_address(line) {
-            let address = line.trim_matches(['"', ',', ';']);
-            if !has_addresses || !is_address(address) {
-                return Err(LineFault::Addresses.at(number));
+/// One line, without the separators at its end.
+struct Line<'a> {
+    number: usize,
+    /// As it is written, perhaps in quotes. Empty if the line has only an address.
+    name: &'a str,
+    address: Option<&'a str>,
+}
+
+impl<'a> Line<'a> {
+    fn new(number: usize, text: &'a str) -> Self {
+        let unquoted = text.strip_prefix('"').and_then(|it| it.strip_suffix('"')).unwrap_or(text);
+        if is_address(unquoted) {
+            return Self { number, name: "", address: Some(unquoted) };
+        }
+        match split_mailbox(text) {
+            Some((name, address)) if !address.is_empty() => {
+                Self { number, name, address: Some(address) }
             }
-            entries.push(Entry::new("", Some(address), number)?);
-            continue;
+            _ => Self { number, name: text, address: None },
         }
-        let name = name(line, has_inverted_names).map_err(|fault| fault.at(number))?;
-        if lines.len() == 1 && name.contains(',') && !line.starts_with('"') {
-            warnings.push(format!("{name} is read as one name; give each name its own line"));
-        }
-        entries.push(Entry::new(&name, None, number)?);
     }
-    Ok(entries)
+}
+
+/// Adds the recipients in `text` to `reading`. A `header` has one title, and they follow it.
+pub(super) fn parse(
+    text: &str,
+    header: Option<&Header>,
+    reading: &mut Reading,
+) -> Result<(), ListError> {
+    let is_header = |number: usize, line: &str| {
+        header.is_some_and(|it| number <= it.line || line.trim_matches('"') == &it.titles[0])
+    };
+    let trimmed = text.lines().map(|line| line.trim().trim_end_matches([',', ';', ' ', '\t']));
+    let lines: Vec<Line> = (1..)
+        .zip(trimmed)
+        .filter(|(number, line)| !matches!(*line, "" | "\"\"") && !is_header(*number, line))
+        .map(|(number, line)| Line::new(number, line))
+        .take(RECIPIENTS_MAX + 1)
+        .collect();
+    let Some(first) = lines.first() else { return Ok(()) };
+    if OTHER_FORMAT_STARTS.iter().any(|start| first.name.to_uppercase().starts_with(start)) {
+        return Err(LineFault::OtherFormat.at(first.number));
+    }
+    check_addresses(&lines)?;
+    // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
+    let mut halves = lines.iter().filter_map(|line| line.name.split_once(", "));
+    let has_inverted_names = halves.any(|(before, after)| !may_be_two_names(before, after));
+    // A list without any letter has numbers for names. Among names, a number is something else.
+    let needs_letters = header.is_some() || lines.iter().any(|line| has_letter(line.name));
+    for line in &lines {
+        let is_doubtful = needs_letters && !has_letter(line.name) || line.name.ends_with(':');
+        if is_doubtful && !line.name.is_empty() && !line.name.starts_with('"') {
+            return Err(LineFault::NotAName.at(line.number));
+        }
+        let entry =
+            name(line.name, has_inverted_names).and_then(|it| Entry::new(&it, line.address));
+        reading.entries.push(entry.map_err(|fault| fault.at(line.number))?);
+    }
+    if lines.len() == 1 && first.name.contains(',') && !first.name.starts_with('"') {
+        let warning = format!("{} is read as one name; give each name its own line", first.name);
+        reading.warnings.push(warning);
+    }
+    if let Some(title) = header.map(|header| escape_invisible(&header.titles[0])) {
+        reading.warnings.push(format!("{title} is read as a header, and gets no copy"));
+        if lines.iter().all(|line| line.name.is_empty()) {
+            reading.address_column = Some(title);
+        } else {
+            reading.name_columns.push(title);
+        }
+    }
+    Ok(())
+}
+
+/// Fails if it is not clear to whom an address belongs.
+fn check_addresses(lines: &[Line]) -> Result<(), ListError> {
+    let has_other_address = |line: &&Line| {
+        // A spreadsheet puts a whole line with a comma in quotes.
+        let name = line.name.trim_matches('"');
+        let name = match split_mailbox(name) {
+            Some((name, _)) if line.address.is_none() => name,
+            _ => name,
+        };
+        has_address(name) && Some(name) != line.address
+    };
+    // Among names, an address may be a recipient, or belong to the name beside it.
+    let lone_address = lines.iter().find(|line| line.name.is_empty());
+    let lone_name = lines.iter().find(|line| line.address.is_none() && !has_address(line.name));
+    let mixed = lone_address.zip(lone_name).map(|(address, name)| address.number.max(name.number));
+    match lines.iter().find(has_other_address).map(|line| line.number).or(mixed) {
+        Some(number) => Err(LineFault::Addresses.at(number)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the name on a line. It may have one comma and a space, as in `Weber, Tom`.
 fn name(line: &str, has_inverted_names: bool) -> Result<String, LineFault> {
-    let line = line.trim_end_matches([',', ';', ' ', '\t']);
     let quoted = line.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     if let Some(name) = quoted.filter(|name| !name.replace("\"\"", "").contains('"')) {
         return Ok(name.replace("\"\"", "\""));

@@ -2,171 +2,89 @@
 
 use std::collections::HashMap;
 
-use csv::{ReaderBuilder, StringRecord, Trim};
+use itertools::Itertools as _;
 
-use super::{Entry, LineFault, ListError, is_address, lines};
+use super::columns::{Column, Columns};
+use super::header::{Header, Meaning, Row, rows};
+use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
+use crate::mail_address::{has_address, is_address, split_mailbox};
 use crate::record::escape_invisible;
 
-const DELIMITERS: [u8; 3] = *b",;\t";
-
-// The titles of the columns, in lower case and with only their letters and digits.
-const FULL_NAMES: &[&str] = &[
-    "name",
-    "names",
-    "fullname",
-    "displayname",
-    "recipient",
-    "recipients",
-    "recipientname",
-    "contact",
-    "contactname",
-    "journalist",
-    "empfänger",
-    "nom",
-    "nombre",
-    "nome",
-    "naam",
-    "reporter",
-    "氏名",
-    "姓名",
-];
-const GIVEN_NAMES: &[&str] = &["firstname", "givenname", "forename", "vorname", "prénom"];
-const FAMILY_NAMES: &[&str] =
-    &["lastname", "familyname", "surname", "nachname", "apellido", "apellidos"];
-const EMAILS: &[&str] = &[
-    "email",
-    "emails",
-    "mail",
-    "emailaddress",
-    "mailaddress",
-    "emailadresse",
-    "mailadresse",
-    "primaryemail",
-    "workemail",
-    "email1value",
-    "courriel",
-    "correo",
-];
-
-/// The positions of the columns that matter.
-struct Columns {
-    full_name: Option<usize>,
-    given_name: Option<usize>,
-    family_name: Option<usize>,
-    email: Option<usize>,
-    count: usize,
-}
-
-impl Columns {
-    /// Returns `None` if `row` is no header.
-    fn find(row: &StringRecord) -> Result<Option<Self>, LineFault> {
-        let titles: Vec<String> = row
-            .iter()
-            .map(|it| it.to_lowercase().replace(|c: char| !c.is_alphanumeric(), ""))
-            .collect();
-        let positions = |known: &[&str]| -> Vec<usize> {
-            (0..titles.len()).filter(|&i| known.contains(&titles[i].as_str())).collect()
-        };
-        let only = |known| match positions(known)[..] {
-            [] => Ok(None),
-            [position] => Ok(Some(position)),
-            _ => Err(LineFault::SeveralNameColumns),
-        };
-        let mut columns = Self {
-            full_name: only(FULL_NAMES)?,
-            given_name: only(GIVEN_NAMES)?,
-            family_name: only(FAMILY_NAMES)?,
-            email: positions(EMAILS).first().copied(),
-            count: row.len(),
-        };
-        // "Name" beside only one part of a name is the other part.
-        match (columns.given_name, columns.family_name) {
-            (Some(_), None) => columns.family_name = columns.full_name.take(),
-            (None, Some(_)) => columns.given_name = columns.full_name.take(),
-            _ => {}
-        }
-        if !columns.has_name() {
-            let is_name = |title: &str| title.to_lowercase().ends_with(" name");
-            columns.full_name = row.iter().position(is_name);
-        }
-        Ok((columns.has_name() || columns.email.is_some()).then_some(columns))
-    }
-
-    fn has_name(&self) -> bool {
-        self.full_name.or(self.given_name).or(self.family_name).is_some()
-    }
-
-    fn entry(
-        &self,
-        row: &StringRecord,
-        line: usize,
-        warnings: &mut Vec<String>,
-    ) -> Result<Entry, ListError> {
-        if row.len() != self.count {
-            return Err(LineFault::RowLength { columns: self.count, cells: row.len() }.at(line));
-        }
-        let cell = |column: Option<usize>| row.get(column?).filter(|cell| !cell.is_empty());
-        let parts: Vec<&str> =
-            [self.given_name, self.family_name].into_iter().filter_map(cell).collect();
-        let name = cell(self.full_name).map_or_else(|| parts.join(" "), str::to_owned);
-        let email = cell(self.email);
-        if let Some(text) = email.filter(|it| !is_address(it)).map(escape_invisible) {
-            warnings.push(format!("line {line}: {text} is not one mail address, and is left out"));
-        }
-        Entry::new(&name, email.filter(|it| is_address(it)), line)
-    }
-}
-
-/// Returns the rows of `text`, or `None` if its first line is no header.
-pub(super) fn parse(
-    text: &str,
-    warnings: &mut Vec<String>,
-) -> Result<Option<Vec<Entry>>, ListError> {
-    // A first line such as `sep=;` is a hint for Excel. Blank it, so that the numbers stay right.
-    let has_hint = text.starts_with("sep=");
-    let text = &text[if has_hint { text.find('\n').unwrap_or(text.len()) } else { 0 }..];
-    let columns_with = |&delimiter: &u8| rows(text, delimiter).next().map(|(_, row)| row.len());
-    let delimiter = DELIMITERS.into_iter().rev().max_by_key(columns_with).unwrap_or(b',');
-    let mut rows = rows(text, delimiter);
-    let Some((line, header)) = rows.next() else { return Ok(None) };
-    let Some(columns) = Columns::find(&header).map_err(|fault| fault.at(line))? else {
-        return Ok(None);
+/// Adds the rows below `header` to `reading`.
+pub(super) fn parse(text: &str, header: &Header, reading: &mut Reading) -> Result<(), ListError> {
+    check_quotes(text, header.delimiter.into())?;
+    let is_header = |row: &Row| {
+        let titles = header.titles.iter().map(str::to_lowercase);
+        row.line <= header.line || row.cells.iter().map(str::to_lowercase).eq(titles)
     };
-    if columns.count == 1 {
-        let title = &header[0];
-        warnings.push(format!("{} is read as a header, and gets no copy", escape_invisible(title)));
-        let is_title = |line: &str| line.trim().trim_matches('"') == title;
-        let rest: Vec<&str> = text.lines().map(|it| if is_title(it) { "" } else { it }).collect();
-        return Ok(Some(lines::parse(&rest.join("\n"), warnings)?));
+    let rows = rows(text, header.delimiter).filter(|row| !is_header(row));
+    let rows = rows.take(RECIPIENTS_MAX + 1).collect_vec();
+    if rows.is_empty() {
+        return Ok(());
     }
-    check_quotes(text, delimiter.into())?;
-    let mut entries = Vec::new();
+    check_lengths(header, &rows)?;
+    let columns = Columns::choose(header, &rows).map_err(|fault| fault.at(header.line))?;
     let mut rows_by_name = HashMap::new();
-    for (line, row) in rows.filter(|(_, row)| *row != header) {
-        let entry = columns.entry(&row, line, warnings)?;
+    for row in &rows {
+        let entry = entry(&columns, row, &mut reading.warnings).map_err(|it| it.at(row.line))?;
         if entry.email.is_none()
-            && *rows_by_name.entry(entry.name.folded()).or_insert_with(|| row.clone()) != row
+            && *rows_by_name.entry(entry.name.folded()).or_insert(&row.cells) != &row.cells
         {
-            return Err(LineFault::SameName.at(line));
+            return Err(LineFault::SameName.at(row.line));
         }
-        entries.push(entry);
+        reading.entries.push(entry);
     }
-    Ok(Some(entries))
+    let lacks_whole = |row| columns.whole.is_none_or(|whole| whole.cell(row).is_none());
+    let parts = if rows.iter().any(lacks_whole) { &columns.parts[..] } else { &[] };
+    reading.name_columns = columns.whole.iter().chain(parts).map(|it| it.label()).collect();
+    reading.address_column = columns.address.map(Column::label);
+    Ok(())
 }
 
-/// Returns the rows that are not blank, each with the number of its first line.
-fn rows(text: &str, delimiter: u8) -> impl Iterator<Item = (usize, StringRecord)> {
-    let mut builder = ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).trim(Trim::All).delimiter(delimiter);
-    let numbered = |row: StringRecord| {
-        let (line, byte) = row.position().map_or((0, 0), |it| (it.line(), it.byte()));
-        // The position is that of the empty lines before the row.
-        let empty_lines = text.bytes().skip(byte as usize).take_while(|&it| it == b'\n').count();
-        (line as usize + empty_lines, row)
+fn entry(columns: &Columns, row: &Row, warnings: &mut Vec<String>) -> Result<Entry, LineFault> {
+    let cell = |column: Option<Column>| column.and_then(|it| it.cell(row)).map(str::to_owned);
+    let parts = || columns.parts.iter().filter_map(|part| part.cell(row)).join(" ");
+    let name = cell(columns.whole).unwrap_or_else(parts);
+    let plain_name = split_mailbox(&name).map_or(&*name, |(name, _)| name);
+    if !plain_name.is_empty() && !has_letter(plain_name) {
+        return Err(LineFault::NoLetter);
+    }
+    if Meaning::of(&name).is_name_title() {
+        return Err(LineFault::UnclearHeader);
+    }
+    let Some(text) = cell(columns.address) else { return Entry::new(&name, None) };
+    let Some((display_name, address)) = split_address_cell(&text) else {
+        let (line, text) = (row.line, escape_invisible(&text));
+        warnings.push(format!("line {line}: {text} is not one mail address, and is left out"));
+        return Entry::new(&name, None);
     };
-    // Flexible rows of valid UTF-8 have no errors.
-    let rows = builder.from_reader(text.as_bytes()).into_records().flatten();
-    rows.filter(|row| row.iter().any(|cell| !cell.is_empty())).map(numbered)
+    Entry::new(if name.is_empty() { display_name } else { &name }, Some(address))
+}
+
+/// Returns the display name, which may be empty, and the one address in `cell`.
+fn split_address_cell(cell: &str) -> Option<(&str, &str)> {
+    let cell = cell.trim_end_matches([',', ';']);
+    let (name, address) = split_mailbox(cell).unwrap_or(("", cell));
+    let address = address.strip_prefix("mailto:").unwrap_or(address);
+    let is_alone = !has_address(name) || name == address;
+    (is_address(address) && is_alone).then_some((name.trim_matches('"'), address))
+}
+
+/// Fails unless each row has the cells of the header. A row of another length may have a separator
+/// within a name, so further empty cells are allowed only if all rows have them.
+fn check_lengths(header: &Header, rows: &[Row]) -> Result<(), ListError> {
+    let used = |cells: &csv::StringRecord| {
+        cells.len() - cells.iter().rev().take_while(|cell| cell.is_empty()).count()
+    };
+    let titles = used(&header.titles);
+    let is_padded = |row: &Row| used(&row.cells) <= titles && titles <= row.cells.len();
+    let is_even = rows.iter().map(|row| row.cells.len()).all_equal();
+    let columns = header.titles.len();
+    match rows.iter().find(|row| row.cells.len() != columns) {
+        Some(_) if is_even && rows.iter().all(is_padded) => Ok(()),
+        Some(row) => Err(LineFault::RowLength { columns, cells: row.cells.len() }.at(row.line)),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a quote stays open. Its cell would swallow all later rows.

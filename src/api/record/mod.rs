@@ -1,6 +1,7 @@
 //! The ledger's record of one embed or watermarked copy. It never contains the secret, its file
 //! name or the passphrase. Begin with [`Record`].
 
+mod invisible;
 mod mark;
 mod name;
 mod search;
@@ -9,8 +10,11 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
+pub(crate) use self::invisible::is_joiner;
+pub use self::invisible::{classify_chars, escape_invisible};
 pub use self::mark::{Commitments, Erasure, KeyId, MarkOptions, Parent, Watermark, WatermarkId};
-pub use self::name::{NameError, Recipient, Title, escape_invisible, folded, is_invisible};
+pub(crate) use self::name::serialize_shown;
+pub use self::name::{NameError, Person, Recipient, Title, folded};
 pub use self::search::{NameSearch, Occurrence};
 use stegcluster_types::display_as_json;
 

@@ -1,26 +1,26 @@
 //! The names that a client gives to a watermarked copy: [`Recipient`] and [`Title`].
 //!
-//! People act on these names, so a name must be displayed as it is stored. Both types reject
-//! characters that are invisible or that reorder text.
+//! People act on these names, so both types reject characters that are invisible or that reorder
+//! text. A joiner that belongs to the spelling is allowed, and a record stores it as an escape.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-pub use stegcluster_types::is_invisible;
 use unicode_normalization::UnicodeNormalization as _;
 use utoipa::ToSchema;
 
-use crate::ident::string_newtype;
+use super::invisible::{escape_all_invisible, find_invisible, unescape_joiners};
+use crate::mail_address::{has_address, split_mailbox};
 
-/// Longest recipient or title, in bytes of UTF-8.
+/// Longest recipient or title, in bytes of UTF-8 as a record stores it.
 const NAME_BYTES_MAX: usize = 200;
 
 /// The error from parsing an invalid [`Recipient`] or [`Title`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NameError {
-    #[error("a name needs 1 to {NAME_BYTES_MAX} bytes")]
+    #[error("a name needs 1 to {NAME_BYTES_MAX} bytes, including its mail address")]
     Length,
     #[error("listings show this text for an erased recipient; choose another name")]
     Reserved,
@@ -28,7 +28,7 @@ pub enum NameError {
     Invisible(char),
 }
 
-/// The person or group that a watermarked copy is for, as named by the client.
+/// The person or group that a watermarked copy is for: a name, or `Name <mail address>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schema(min_length = 1, max_length = 200)]
@@ -40,8 +40,53 @@ pub struct Recipient(String);
 #[schema(min_length = 1, max_length = 200)]
 pub struct Title(String);
 
-string_newtype!(Recipient);
-string_newtype!(Title);
+/// Implements the conversions of a name. It is displayed with its joiners, and stored with escapes.
+macro_rules! name_conversions {
+    ($name:ident) => {
+        impl $name {
+            /// Returns the text to show.
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+
+            /// Returns the text that a record stores, which has no invisible character.
+            pub fn stored(&self) -> String {
+                escape_all_invisible(&self.0)
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = NameError;
+
+            fn try_from(text: String) -> Result<Self, NameError> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(name: $name) -> String {
+                name.stored()
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(&self.0)
+            }
+        }
+    };
+}
+
+name_conversions!(Recipient);
+name_conversions!(Title);
+
+/// Serializes an optional name for a response, with its joiners instead of their escapes.
+pub(crate) fn serialize_shown<S: serde::Serializer>(
+    name: &Option<impl ToString>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    name.as_ref().map(ToString::to_string).serialize(serializer)
+}
 
 impl FromStr for Recipient {
     type Err = NameError;
@@ -61,36 +106,85 @@ impl FromStr for Title {
 
 fn parse(text: &str) -> Result<String, NameError> {
     let name = text.trim();
-    match name.chars().find(|c| is_invisible(*c)) {
-        Some(c) => Err(NameError::Invisible(c)),
-        None if (1..=NAME_BYTES_MAX).contains(&name.len()) => Ok(name.to_owned()),
-        None => Err(NameError::Length),
+    if let Some(c) = find_invisible(name) {
+        return Err(NameError::Invisible(c));
     }
+    if !(1..=NAME_BYTES_MAX).contains(&escape_all_invisible(name).len()) {
+        return Err(NameError::Length);
+    }
+    Ok(unescape_joiners(name))
+}
+
+/// What tells two recipients apart: the name and the mail address, both [`folded`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Person {
+    /// The name without the address.
+    pub name: String,
+    /// `None` if the recipient was recorded without one.
+    pub address: Option<String>,
 }
 
 impl Recipient {
     /// What listings show for an erased recipient.
     pub const ERASED: &str = "(erased)";
 
-    /// Returns the form in which names are compared. See [`folded`].
+    /// Returns the whole stored text in the form in which it is compared. See [`folded`].
     pub fn folded(&self) -> String {
-        folded(&self.0)
+        folded(&self.stored())
     }
 
-    /// Returns true if `text` has this name as whole words, ignoring case and punctuation. For
-    /// example, `photo.anna_b.jpg` has `Anna B.`, and `savanna.jpg` does not have `anna`.
+    /// Returns the name without the mail address.
+    pub fn name(&self) -> &str {
+        match split_mailbox(&self.0) {
+            Some((name, _)) if !name.is_empty() => name,
+            _ => &self.0,
+        }
+    }
+
+    /// Returns the mail address after the name, if there is one.
+    pub fn address(&self) -> Option<&str> {
+        let (name, address) = split_mailbox(&self.0)?;
+        (!name.is_empty() && !address.is_empty()).then_some(address)
+    }
+
+    /// Returns what tells this recipient from others.
+    pub fn person(&self) -> Person {
+        Person { name: folded(self.name()), address: self.address().map(folded) }
+    }
+
+    /// Returns true if a request for `self` means `other`. `Tom` selects everybody of that name,
+    /// `Tom <t@example.org>` one of them, and `Tom <>` the one without an address.
+    pub fn selects(&self, other: &Self) -> bool {
+        let is_plain_name = self.name() == self.as_str();
+        let (wanted, other) = (self.person(), other.person());
+        wanted.name == other.name && (is_plain_name || wanted.address == other.address)
+    }
+
+    /// Returns the request that [selects](Self::selects) nobody but this recipient.
+    pub fn selector(&self) -> String {
+        format!("{} <{}>", self.name(), self.address().unwrap_or_default())
+    }
+
+    /// Returns true if `text` has the name as whole words, ignoring case and punctuation. For
+    /// example, `photo.anna_b.jpg` has `Anna B.`, and `savanna.jpg` does not have `anna`. The whole
+    /// address counts too.
     pub fn occurs_in(&self, text: &str) -> bool {
-        let name = fold(&self.0);
         let text = fold(text);
-        let name = words(&name);
-        !name.is_empty() && words(&text).windows(name.len()).any(|window| window == name)
+        let text = words(&text);
+        [self.name()].into_iter().chain(self.address()).any(|part| {
+            let part = fold(part);
+            let part = words(&part);
+            !part.is_empty() && text.windows(part.len()).any(|window| window == part)
+        })
     }
 
-    /// Returns true if `text` contains any word of this name, even within another word. Ignores
-    /// initials and other words of one or two bytes.
+    /// Returns true if `text` contains any word of the name, even within another word. Ignores
+    /// mail addresses, and initials and other words of one or two bytes.
     pub fn partly_occurs_in(&self, text: &str) -> bool {
         let text = fold(text);
-        words(&fold(&self.0)).iter().any(|word| word.len() > 2 && text.contains(word))
+        let name = fold(self.name());
+        let parts = name.split_whitespace().filter(|part| !has_address(part));
+        parts.flat_map(words).any(|word| word.len() > 2 && text.contains(word))
     }
 }
 
@@ -120,18 +214,9 @@ impl Title {
     /// Returns the last component of `path` as a title, escaped and truncated as needed. Returns
     /// `None` if that component is blank.
     pub fn from_file_name(path: &str) -> Option<Self> {
-        let name = escape_invisible(path.rsplit(['/', '\\']).next()?.trim());
+        let name = escape_all_invisible(path.rsplit(['/', '\\']).next()?.trim());
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].parse().ok()
     }
-}
-
-/// Replaces each invisible or control character with an escape such as `\u{202e}`.
-pub fn escape_invisible(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_invisible(c) { escaped.extend(c.escape_unicode()) } else { escaped.push(c) }
-    }
-    escaped
 }
 
 #[cfg(test)]
@@ -150,6 +235,43 @@ mod tests {
         }
         for name in ["Zoë O'Neil", "محمد", "שרה", "李雷", "a@b.example"] {
             assert_eq!(recipient(name).as_str(), name);
+        }
+    }
+
+    #[test]
+    fn joiner_of_a_script_is_shown_and_is_stored_as_an_escape() {
+        for (name, escape) in [
+            ("علی\u{200c}رضا", "\\u{200c}"),
+            ("ශ්\u{200d}රී", "\\u{200d}"),
+            ("葛\u{e0100}城", "\\u{e0100}"),
+            ("❤\u{fe0f}\u{200d}🔥", "\\u{fe0f}\\u{200d}"),
+        ] {
+            let stored = String::from(recipient(name));
+            assert!(stored.contains(escape) && !stored.contains(stegcluster_types::is_invisible));
+            assert_eq!(recipient(&stored).as_str(), name);
+        }
+        // These would look like another name.
+        for name in ["An\u{200c}na", "\u{200c}علی", "علی \u{200c}رضا"] {
+            assert_eq!(name.parse::<Recipient>(), Err(NameError::Invisible('\u{200c}')));
+        }
+        // A record's hash covers its text, so no other escape may change.
+        for stored in ["a\\u{200c}b", "ع\\u{200C}ل", "ع\\u{0200c}ل", "ع\\u{202e}ل", "ع\\u{200c"]
+        {
+            assert_eq!(
+                (recipient(stored).as_str(), &*recipient(stored).stored()),
+                (stored, stored)
+            );
+        }
+    }
+
+    #[test]
+    fn name_selects_all_namesakes_and_an_address_one_of_them() {
+        let people = ["Tom", "tom <a@x.org>", "Tom <b@x.org>", "Tom <boss>", "Tim <a@x.org>"];
+        for (request, expected) in
+            [("TOM", &[0, 1, 2][..]), ("Tom<A@x.org>", &[1]), ("Tom <>", &[0]), ("a@x.org", &[])]
+        {
+            let selected = (0..5).filter(|&it| recipient(request).selects(&recipient(people[it])));
+            assert_eq!(selected.collect::<Vec<_>>(), expected, "{request}");
         }
     }
 

@@ -6,7 +6,9 @@
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
-use super::name::{Recipient, fold};
+use super::invisible::{is_joiner, without_escapes};
+use super::name::{Recipient, fold, folded};
+use crate::mail_address::is_address;
 
 /// A shorter name occurs within too many words by chance.
 const WITHIN_WORD_LETTERS_MIN: usize = 3;
@@ -39,19 +41,25 @@ pub struct NameSearch {
     letters: Vec<Letter>,
     /// The name without accents, in each order and transliteration.
     variants: Vec<Vec<Letter>>,
+    /// Empty if the recipient has no mail address. Only the whole address counts.
+    address: Vec<Letter>,
 }
 
 impl NameSearch {
-    /// Prepares the search for `name`.
-    pub fn new(name: &Recipient) -> Self {
-        let exact = letters(name.as_str());
+    /// Prepares the search for the name and the mail address of `recipient`.
+    pub fn new(recipient: &Recipient) -> Self {
+        let (name, address) = match recipient.name() {
+            address if is_address(address) => ("", address),
+            name => (name, recipient.address().unwrap_or_default()),
+        };
+        let exact = letters(name);
         let mut variants = Vec::new();
         for plain in plain_spellings(&exact).into_iter().filter(|plain| !plain.is_empty()) {
             let words = (1..plain.len()).filter(|&at| plain[at].follows_separator);
             variants.extend(words.map(|at| [&plain[at..], &plain[..at]].concat()));
             variants.push(plain);
         }
-        Self { folded: name.folded(), letters: exact, variants }
+        Self { folded: folded(name), letters: exact, variants, address: letters(address) }
     }
 
     /// Searches `text`. Also reads it without the escapes of [`super::escape_invisible`].
@@ -61,13 +69,15 @@ impl NameSearch {
     }
 
     /// Returns true if `other` has the name as whole words, whatever its accents, separators and
-    /// word order. `Anna Berg` resembles `Berg, Anna (Reuters)`, but not `Anna Bergmann`.
+    /// word order. `Anna Berg` resembles `Berg, Anna (Reuters)`, but not `Anna Bergmann`. The
+    /// same mail address is enough too.
     pub fn resembles(&self, other: &Recipient) -> bool {
         let has_name = |name: &[Letter], other: &[Letter]| {
             positions(name, other).any(|at| is_whole(name, other, at))
         };
-        let spellings = plain_spellings(&letters(other.as_str()));
-        spellings.iter().any(|other| self.variants.iter().any(|name| has_name(name, other)))
+        let spellings = plain_spellings(&letters(other.name()));
+        is_certain(&self.address, &letters(other.as_str()))
+            || spellings.iter().any(|other| self.variants.iter().any(|name| has_name(name, other)))
     }
 
     /// Returns true if the name has several words, and each begins a word of `text`. This finds a
@@ -83,16 +93,15 @@ impl NameSearch {
     }
 
     fn find(&self, text: &str) -> Occurrence {
+        let original = text;
+        let text = letters(text);
+        if is_certain(&self.letters, &text) || is_certain(&self.address, &text) {
+            return Occurrence::Certain;
+        }
         if self.letters.is_empty() {
             // The name has only symbols, which may also be the text's punctuation.
-            let is_found = fold(text).contains(&self.folded);
+            let is_found = !self.folded.is_empty() && fold(original).contains(&self.folded);
             return if is_found { Occurrence::Possible } else { Occurrence::Absent };
-        }
-        let text = letters(text);
-        let name = &self.letters;
-        let is_certain = |at| is_whole(name, &text, at) && has_same_breaks(name, &text[at..]);
-        if positions(name, &text).any(is_certain) {
-            return Occurrence::Certain;
         }
         let is_possible = |name: &[Letter], text: &[Letter]| {
             positions(name, text).any(|at| {
@@ -106,6 +115,12 @@ impl NameSearch {
         };
         if spellings.iter().any(has_name) { Occurrence::Possible } else { Occurrence::Absent }
     }
+}
+
+/// Returns true if `text` has `name` as whole words. An empty name occurs nowhere.
+fn is_certain(name: &[Letter], text: &[Letter]) -> bool {
+    let is_at = |at| is_whole(name, text, at) && has_same_breaks(name, &text[at..]);
+    !name.is_empty() && positions(name, text).any(is_at)
 }
 
 fn is_same(a: &[Letter], b: &[Letter]) -> bool {
@@ -131,7 +146,13 @@ fn has_same_breaks(name: &[Letter], text: &[Letter]) -> bool {
 fn letters(text: &str) -> Vec<Letter> {
     let mut letters = Vec::new();
     let mut previous = None;
+    let mut follows_joiner = false;
     for c in text.nfkc() {
+        // A joiner may stand between two words, or within one.
+        if is_joiner(c) {
+            follows_joiner = true;
+            continue;
+        }
         // Unicode counts these forms of the apostrophe as letters.
         let is_apostrophe = matches!(c, '\u{2b9}'..='\u{2bf}');
         if is_apostrophe || !c.is_alphanumeric() && !is_combining_mark(c) {
@@ -139,7 +160,8 @@ fn letters(text: &str) -> Vec<Letter> {
             continue;
         }
         let mut follows_separator = previous.is_none();
-        let mut may_begin_word = previous.is_none_or(|previous| is_word_break(previous, c));
+        let mut may_begin_word = std::mem::take(&mut follows_joiner)
+            || previous.is_none_or(|previous| is_word_break(previous, c));
         // The first step equates the capital ẞ with ß. The dotless ı stays a letter of its own.
         let upper = c.to_lowercase().flat_map(char::to_uppercase);
         for value in upper.flat_map(char::to_lowercase) {
@@ -199,12 +221,4 @@ fn plain_spellings(letters: &[Letter]) -> [Vec<Letter>; 2] {
         }
         plain
     })
-}
-
-/// Removes each escape such as `\u{200c}`.
-fn without_escapes(text: &str) -> String {
-    let mut parts = text.split("\\u{");
-    let first = parts.next().unwrap_or_default();
-    let rests = parts.map(|part| part.split_once('}').map_or(part, |(_, rest)| rest));
-    std::iter::once(first).chain(rests).collect()
 }

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::codec::RecordView;
 use crate::ident::RecordId;
-use crate::record::{ChainHead, Recipient, Title, WatermarkId};
+use crate::record::{ChainHead, Recipient, Title, WatermarkId, serialize_shown};
 
 /// What to do if the ledger does not know an original.
 pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one that was edited, \
@@ -203,6 +203,7 @@ pub struct TracedImage {
     pub original_sha256: Digest,
     /// The title of the copy that was found, or else of the newest copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "serialize_shown")]
     pub title: Option<Title>,
     /// Width of the recorded image, in pixels.
     pub width: u32,
@@ -267,7 +268,7 @@ pub struct CopyScore {
     /// The id of the copy's record.
     pub record: RecordId,
     /// Null if the name was erased.
-    #[serde(rename = "for")]
+    #[serde(rename = "for", serialize_with = "serialize_shown")]
     #[schema(required)]
     pub recipient: Option<Recipient>,
     /// The correlation with the copy's fingerprint, in standard deviations of the noise.

@@ -6,6 +6,7 @@ use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
+use stegcluster_api::shell_word;
 
 use crate::exit;
 use crate::files::EscapedPath as _;
@@ -16,7 +17,10 @@ use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///
-/// This cannot be undone. If an image's title contains the name, that title is erased too. In other
+/// This cannot be undone. The recipient's mail address is erased with the name. If the name fits
+/// several people, the command lists them, and erases nothing.
+///
+/// If an image's title contains the name or the whole address, that title is erased too. In other
 /// recipients' records, this needs the name as a whole word: "anna" does not erase "savanna.jpg".
 /// The records stay, without the name: `trace` still recognises the copies, and says that they were
 /// made for an erased recipient. The command exits with 0 only after every member has confirmed
@@ -31,7 +35,8 @@ use crate::output;
   stegcluster records list --for anna
   stegcluster records forget --for anna")]
 pub struct ForgetArgs {
-    /// The recipient's whole name; case does not matter
+    /// The recipient's whole name; case does not matter. 'Name <mail address>' chooses one of
+    /// several people, and 'Name <>' the one without an address
     #[arg(long = "for", value_name = "NAME")]
     recipient: Recipient,
     /// Do not ask. Needed without a terminal
@@ -58,11 +63,21 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     let response = response.context("the erasure is not confirmed")?;
     output::reserve_stdout_for_json(args.json);
     output::emit_json(args.json, &response)?;
+    if !response.namesakes.is_empty() {
+        let choices = response.namesakes.iter().map(|it| format!("\n  --for {}", shell_word(it)));
+        anyhow::bail!(
+            "nothing was erased, because {} is the name of several people. Repeat the command with \
+             one of these:{}",
+            request.recipient,
+            choices.format("")
+        );
+    }
     if !args.json {
         output::print(&render(&response));
     }
+    let erased = response.erased.as_ref().unwrap_or(&request.recipient);
     let paths = match OriginalList::of_this_user() {
-        Some(list) => list.forget(&request.recipient, &FeatureCache::of_this_user()),
+        Some(list) => list.forget(erased, &FeatureCache::of_this_user()),
         None => Ok(ForgottenPaths::default()),
     };
     match &paths {
@@ -98,7 +113,9 @@ fn render(response: &ForgetResponse) -> String {
             "no record has this name: it was erased before, or is spelled differently\n".into()
         }
         (recipients, titles) => {
-            format!("erased the name: recipients {recipients}, titles {titles}\n")
+            let address = response.erased.as_ref().and_then(Recipient::address);
+            let with = address.map(|it| format!(" and the address {it}")).unwrap_or_default();
+            format!("erased the name{with}: recipients {recipients}, titles {titles}\n")
         }
     };
     if response.complete {

@@ -14,6 +14,7 @@ use stegcluster_api::problem::Code;
 use stegcluster_api::record::{
     Erasure, NameSearch, Occurrence, Parent, Recipient, Record, Title, Watermark, folded,
 };
+use stegcluster_api::shell_word;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::client::{Client, ClientError};
@@ -82,7 +83,8 @@ enum RecordsCommand {
 /// The filters, start position and read consistency of a scan.
 #[derive(Debug, Default, clap::Args)]
 struct ScanArgs {
-    /// Only the copies for this recipient. Give the whole name; case is ignored
+    /// Only the copies for this recipient. Give the whole name; case is ignored. A name
+    /// shows everybody who has it, and 'Name <mail address>' one of them
     #[arg(long = "for", value_name = "NAME")]
     recipient: Option<Recipient>,
     /// Only the records of this file: an unchanged copy, or an original. This also works if you
@@ -140,7 +142,7 @@ impl ListingEnd {
             Self::NoMatch if scan.image.is_some() => NO_SUCH_IMAGE.to_owned(),
             Self::NoMatch => "no record matches".to_owned(),
             Self::SimilarNames(names) => {
-                let names = names.iter().map(|name| format!("\"{name}\"")).join(", ");
+                let names = names.iter().map(|name| shell_word(name.as_str())).join(" or ");
                 format!("no record matches; --for needs the whole name. These are similar: {names}")
             }
         })
@@ -291,7 +293,7 @@ fn similar_names(
     let part = folded(wanted.as_str());
     let is_similar = |name: &Recipient| {
         let has_part = folded(name.as_str()).contains(&part);
-        name != wanted && (has_part || search.find_in(name.as_str()) != Occurrence::Absent)
+        !wanted.selects(name) && (has_part || search.find_in(name.as_str()) != Occurrence::Absent)
     };
     let mut names = Vec::new();
     for filter in filters {

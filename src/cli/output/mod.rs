@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::failover::format_ms;
-use stegcluster_api::record::{MarkOptions, is_invisible};
+use stegcluster_api::record::{MarkOptions, classify_chars};
 use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_platform::clock;
@@ -97,9 +97,9 @@ fn above_progress_bar<T>(write: impl FnOnce() -> T) -> T {
 /// value.
 pub fn sanitize(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
+    for (c, is_hidden) in classify_chars(text) {
         // These characters may occur in JSON strings, so use JSON's escapes.
-        if c > '~' && is_invisible(c) {
+        if c > '~' && is_hidden {
             escaped.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
         } else {
             escaped.push(c);

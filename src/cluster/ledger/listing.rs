@@ -17,7 +17,8 @@ use crate::store::{Column, StoreError, try_scan};
 
 impl Ledger {
     /// Returns up to `limit` records that match `filter`, in descending order of time and then of
-    /// id. Begins after the record `after`, which need not be in the ledger.
+    /// id. Begins after the record `after`, which need not be in the ledger. The recipient must have
+    /// its address, if the records have one: [`super::namesakes`] finds those of a name.
     pub fn list(
         &self,
         filter: &RecordFilter,

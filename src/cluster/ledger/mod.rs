@@ -10,6 +10,7 @@ pub mod export;
 pub mod index;
 pub mod listing;
 pub mod membership;
+pub mod namesakes;
 pub mod query;
 pub mod restore;
 pub mod state;

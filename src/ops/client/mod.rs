@@ -256,8 +256,8 @@ impl Client {
     /// Watermarks an image for one recipient.
     pub fn mark(&self, id: &RecordId, request: &MarkRequest<'_>) -> RetryResult<MarkResponse> {
         let form = MultipartForm::new()
-            .text("for", Some(request.recipient))
-            .text("title", request.title)
+            .text("for", Some(request.recipient.stored()))
+            .text("title", request.title.map(Title::stored))
             .text("format", Some(request.format))
             .text("background", request.background)
             .text("metadata", request.metadata)

@@ -4,12 +4,10 @@
 use http::{HeaderMap, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::codec::{
-    EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView, copy_name,
-};
+use stegcluster_api::codec::{EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView};
+use stegcluster_api::file_name::SafeName;
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
-use stegcluster_api::percent_encode;
 use stegcluster_api::record::{Durability, MarkOptions, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
@@ -23,6 +21,7 @@ use stegcluster_types::{
 use utoipa::{IntoParams, ToSchema};
 
 use super::body::Upload;
+use super::disposition::attachment;
 use super::error::HttpError;
 use super::filters::{self, WriteOptions};
 use super::forms::{
@@ -89,14 +88,6 @@ fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
         return Err(HttpError::BadRequest(cause.into()));
     }
     Ok(Some(passphrase))
-}
-
-/// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
-/// names also get `filename`, for clients that only support that parameter.
-fn attachment(name: &str) -> String {
-    let plain = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\%".contains(&byte));
-    let fallback = if plain { format!(" filename=\"{name}\";") } else { String::new() };
-    format!("attachment;{fallback} filename*=UTF-8\'\'{}", percent_encode(name))
 }
 
 /// Returns where the record of an embed is stored.
@@ -369,7 +360,7 @@ pub async fn mark(
     if let Some((name, recipient)) =
         file_name.zip(receipt.record.mark.and_then(|mark| mark.recipient))
     {
-        let name = copy_name(&name, &recipient, media_type);
+        let name = SafeName::new(recipient.name(), false).copy_name(&name, media_type);
         reply::header(&mut response, "content-disposition", attachment(&name));
     }
     Ok(vary(response))

@@ -10,6 +10,7 @@ mod auth;
 mod body;
 mod cluster;
 pub(crate) mod dashboard;
+mod disposition;
 pub(crate) mod error;
 mod events;
 mod failure_log;

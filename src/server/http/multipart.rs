@@ -10,6 +10,7 @@ use memchr::memmem;
 use multer::Multipart;
 use stegcluster_api::limits::{FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX, TRACE_ORIGINALS_MAX};
 
+use super::disposition::uploaded_name;
 use super::error::HttpError;
 
 const END_OF_HEADER: &[u8] = b"\r\n\r\n";
@@ -60,15 +61,10 @@ impl Field {
         let parsed = form.next_field().await.map_err(HttpError::invalid("a part of the form"))?;
         let parsed = parsed.ok_or_else(truncated)?;
         let name = parsed.name().unwrap_or_default().to_owned();
-        Ok(Self { name, bytes: part, file_name: parsed.file_name().map(unescape) })
+        let disposition = parsed.headers().get(http::header::CONTENT_DISPOSITION);
+        let disposition = String::from_utf8_lossy(disposition.map_or(&[], |it| it.as_bytes()));
+        Ok(Self { name, bytes: part, file_name: uploaded_name(&disposition, parsed.file_name()) })
     }
-}
-
-/// Undoes the three escapes that browsers and curl apply to a file name (WHATWG HTML, "multipart/
-/// form-data encoding algorithm"). They do not escape `%`, so any other sequence is a part of the
-/// name.
-fn unescape(file_name: &str) -> String {
-    file_name.replace("%22", "\"").replace("%0D", "\r").replace("%0A", "\n")
 }
 
 fn truncated() -> HttpError {

@@ -10,7 +10,7 @@ use crate::service::Service;
 
 /// Reads a list of recipients, as `stegcluster mark` does.
 ///
-/// The list has one name on each line, or is CSV with a header.
+/// The list has one recipient on each line, or is CSV with a header.
 /// An ambiguous list gets 400, with the number of the line. Nothing is stored.
 #[utoipa::path(
     post, path = "/api/recipients", tag = "Internal",
@@ -20,6 +20,6 @@ use crate::service::Service;
 pub async fn recipients(service: Service, mut fields: Fields) -> HttpResult {
     let list = fields.file("list")?.unwrap_or_default();
     let (parsed, memory) = service.recipients(list).await?;
-    let json = reply::to_json(&parsed.map_err(|error| HttpError::BadRequest(error.to_string()))?);
+    let json = reply::to_json(&parsed.map_err(HttpError::BadRequest)?);
     Ok(reply::json_with_guard(json, memory))
 }

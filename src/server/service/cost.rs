@@ -154,7 +154,7 @@ pub fn report(images: &[ImageInfo]) -> u64 {
 
 /// A line of two bytes becomes an entry with a string of its own, in vectors that double.
 pub fn recipients(list_bytes: usize) -> u64 {
-    96 * list_bytes.min(LIST_BYTES_MAX) as u64
+    96 * (list_bytes as u64).min(LIST_BYTES_MAX)
 }
 
 /// How a response carries its file.

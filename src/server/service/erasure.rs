@@ -1,12 +1,15 @@
 //! Erases a recipient's name from the ledger and from the disks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use itertools::Itertools as _;
 use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
+use stegcluster_api::file_name::decode_encoded_word;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
-use stegcluster_api::record::{Erasure, NameSearch, Occurrence, Recipient, Record};
+use stegcluster_api::record::{Erasure, NameSearch, Occurrence, Person, Recipient, Record};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
@@ -18,10 +21,13 @@ use super::{Result, Service, ServiceError};
 
 /// The longest list in [`ForgetResponse::ids_with_name`] and [`ForgetResponse::similar`].
 const IDS_REPORTED_MAX: usize = 10;
+/// The longest list in [`ForgetResponse::namesakes`].
+const NAMESAKES_REPORTED_MAX: usize = 100;
 
 impl Service {
-    /// Erases `name` as a recipient, and every title that contains it. Then waits until each member
-    /// has scrubbed its files. Runs to completion even if this future is dropped.
+    /// Erases the one recipient that `name` selects, and every title that contains the name or the
+    /// mail address. Then waits until each member has scrubbed its files. Erases nothing if `name`
+    /// selects several people. Runs to completion even if this future is dropped.
     ///
     /// # Errors
     /// There is no quorum, or another erasure is running on this node. Some records may have been
@@ -32,6 +38,9 @@ impl Service {
         self.detached("erasure", async move {
             let _running = service.inner.erasing.try_lock().map_err(|_| AdminError::Busy)?;
             let mut response = service.erase(name, &by).await?;
+            if !response.namesakes.is_empty() {
+                return Ok(response);
+            }
             service.deps().ledger.barrier().await?;
             response.unconfirmed = service.unconfirmed(by).await?;
             response.complete = response.unconfirmed.is_empty()
@@ -54,7 +63,17 @@ impl Service {
     async fn erase(&self, name: Recipient, by: &Option<TokenName>) -> Result<ForgetResponse> {
         self.deps().ledger.barrier().await?;
         let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
-        let mut scan = NameScan { ledger, name, after: None, found: ForgetResponse::default() };
+        let namesakes = Arc::clone(&self.inner.namesakes);
+        let (view, request) = (ledger.clone(), name.clone());
+        let selected = self.blocking(move || namesakes.find(&view, &request)).await?;
+        let mut people = selected.into_iter().unique_by(Recipient::person).collect_vec();
+        if people.len() > 1 {
+            let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
+            return Ok(ForgetResponse { namesakes: namesakes.collect(), ..Default::default() });
+        }
+        let found = ForgetResponse { erased: people.pop(), ..Default::default() };
+        let name = found.erased.clone().unwrap_or(name);
+        let mut scan = NameScan { ledger, name, after: None, found };
         loop {
             let next;
             (next, scan) = self.blocking(move || (scan.next_erasure(), scan)).await;
@@ -85,7 +104,7 @@ struct NameScan {
 impl NameScan {
     /// Returns the next matches, as many as one record can list. Empty at the end.
     fn next_erasure(&mut self) -> Result<Erasure, StoreError> {
-        let folded = self.name.folded();
+        let person = self.name.person();
         let search = NameSearch::new(&self.name);
         let mut erasure = Erasure::default();
         // Start with a small page, because the rest of the last page is read again.
@@ -99,7 +118,7 @@ impl NameScan {
             for Record { id, mark, .. } in page {
                 self.after = Some(id.clone());
                 let Some(mark) = mark else { continue };
-                let is_recipient = mark.recipient.as_ref().map(|name| name.folded() == folded);
+                let is_recipient = mark.recipient.as_ref().map(|it| it.person() == person);
                 if is_recipient == Some(true) {
                     erasure.recipients.push(mark.id);
                 }
@@ -111,7 +130,9 @@ impl NameScan {
                 }
                 let is_similar = in_title == Occurrence::Possible
                     || is_recipient == Some(false)
-                        && mark.recipient.is_some_and(|other| search.resembles(&other));
+                        && mark
+                            .recipient
+                            .is_some_and(|other| may_be_same(&person, &search, &other));
                 if is_similar && self.found.similar.len() < IDS_REPORTED_MAX {
                     self.found.similar.push(id.clone());
                 }
@@ -129,10 +150,13 @@ impl NameScan {
         }
     }
 
-    /// Searches a title, which may be percent-encoded. If the copy `is_own`, that is, made for this
-    /// recipient, a possible occurrence or a part of the name is enough.
+    /// Searches a title, which may be encoded as in a URL or a mail header. If the copy `is_own`,
+    /// that is, made for this recipient, a possible occurrence or a part of the name is enough.
     fn find_in_title(&self, search: &NameSearch, title: &str, is_own: bool) -> Occurrence {
-        let decoded = percent_decode_str(title).decode_utf8_lossy();
+        let decoded = match decode_encoded_word(title) {
+            Some(decoded) => decoded.into(),
+            None => percent_decode_str(title).decode_utf8_lossy(),
+        };
         let mut found = search.find_in(title);
         if decoded != title {
             found = found.max(search.find_in(&decoded));
@@ -142,6 +166,13 @@ impl NameScan {
         }
         found
     }
+}
+
+/// Returns true if `other` may be another spelling of `person`, whom `search` finds. Two different
+/// addresses are two people.
+fn may_be_same(person: &Person, search: &NameSearch, other: &Recipient) -> bool {
+    let addresses = person.address.as_ref().zip(other.person().address);
+    addresses.is_none_or(|(own, others)| *own == others) && search.resembles(other)
 }
 
 #[cfg(test)]
@@ -197,6 +228,9 @@ mod tests {
             ("Anna Berg", "x%20anna%20berg.png"),
             ("Anna Berg", "an\\u{200b}na+berg.png"),
             ("Zoë", "ZOE\u{308}.png"),
+            ("Müller", "=?utf-8?B?TcO8bGxlci5qcGc=?="),
+            ("علی\u{200c}رضا", "عکس\u{200c}علیرضا.png"),
+            ("علیرضا", "علی\u{200c}رضا.png"),
             ("Strauß", "STRAUẞ.png"),
             ("D'Arcy", "D\u{2bc}Arcy.png"),
         ] {
@@ -232,12 +266,48 @@ mod tests {
         for (name, other) in [
             ("Anna Berg", "berg_anna"),
             ("Anna Berg", "Berg, Anna (Reuters)"),
-            ("Tim Zak", "Tim Zak <tim@example.org>"),
+            ("Tim Zak <tim@example.org>", "Tim Zak"),
+            ("Tim Zak <tim@example.org>", "T. Zak <Tim@example.org>"),
+            ("tim@example.org", "Tim Zak <tim@example.org>"),
             ("陈静", "陈静女士"),
         ] {
             assert_eq!(erase_beside(name, other, "a.png").await, (0, 1), "{name} in {other}");
         }
         assert_eq!(erase_beside("client-1", "client-10", "a.png").await, (0, 0));
+    }
+
+    #[tokio::test]
+    async fn title_is_searched_for_the_name_and_for_the_whole_address() {
+        let ida = "Ida Lind <ida.lind@example.com>";
+        for (name, recipient) in [("Ida Lind", ida), (ida, ida), (ida, "legal")] {
+            for title in ["Ida Lind portrait.jpg", "for ida.lind@example.com.jpg"] {
+                assert_eq!(erase_beside(name, recipient, title).await, (1, 0), "{name}: {title}");
+            }
+        }
+        for recipient in [ida, "press@example.com"] {
+            for title in ["welcome.jpg", "example.jpg", "example press.com.jpg"] {
+                assert_eq!(erase_beside(recipient, recipient, title).await, (0, 0), "{title}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn name_of_several_people_erases_nothing_and_each_listed_text_erases_one() {
+        let fixture = TestService::new();
+        let recipients =
+            ["Tom <a@x.org>", "tom <A@x.org>", "Tom <b@x.org>", "Tom", "Tom <c@x.org>"];
+        for (number, recipient) in recipients.iter().enumerate() {
+            fixture.ledger.insert(mark_record(&format!("r{number}"), recipient)).await;
+        }
+        let erase = async |name: &str| fixture.service.erase(name.parse().unwrap(), &None).await;
+        let refused = erase("Tom").await.unwrap();
+        let expected = ["tom <A@x.org>", "Tom <b@x.org>", "Tom <c@x.org>", "Tom <>"];
+        assert_eq!((refused.recipients, refused.namesakes), (0, expected.map(String::from).into()));
+        for (name, records) in [("Tom <>", 1), ("tom <A@x.org>", 2), ("Tom <c@x.org>", 1)] {
+            assert_eq!(erase(name).await.unwrap().recipients, records, "{name}");
+        }
+        let last = erase("Tom").await.unwrap();
+        assert_eq!((last.recipients, last.erased), (1, "Tom <b@x.org>".parse().ok()));
     }
 
     #[tokio::test]

@@ -1,10 +1,14 @@
 //! Lists and searches records, newest first.
 
+use std::cmp::Reverse;
+use std::sync::Arc;
+
 use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, SEARCH_RECORDS_MAX};
 use stegcluster_api::record::{NameSearch, Occurrence, Record, folded};
+use stegcluster_cluster::ledger::namesakes::Namesakes;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_types::Digest;
 
@@ -37,12 +41,14 @@ impl Service {
     pub async fn records(&self, request: ListRequest) -> Result<RecordsResponse> {
         let ListRequest { filter, text, after, limit, consistency } = request;
         let ledger = self.ledger_view(consistency).await?;
+        let namesakes = Arc::clone(&self.inner.namesakes);
         let read = move || {
+            let selection = Selection::new(&ledger, &namesakes, filter)?;
             let load = |id| ledger.get(&id)?.ok_or(ServiceError::RecordNotFound { id });
             let after = after.map(load).transpose()?;
             let (records, next) = match text {
-                None => list(&ledger, &filter, after.as_ref(), limit)?,
-                Some(text) => search(&ledger, &filter, &text, after, limit)?,
+                None => selection.list(after.as_ref(), limit)?,
+                Some(text) => search(&selection, &text, after, limit)?,
             };
             let records = records.into_iter().map(RecordView::from).collect();
             Ok(RecordsResponse { records, next, total: ledger.head()?.records, consistency })
@@ -51,27 +57,46 @@ impl Service {
     }
 }
 
-fn list(
-    ledger: &Ledger,
-    filter: &RecordFilter,
-    after: Option<&Record>,
-    limit: usize,
-) -> Result<CursorPage> {
-    // Read one extra record to detect whether there is a next page.
-    let mut records = ledger.list(filter, after, limit + 1)?;
-    let has_more = records.len() > limit;
-    records.truncate(limit);
-    let next = if has_more { records.last().map(|record| record.id.clone()) } else { None };
-    Ok((records, next))
+/// The records that a filter selects.
+struct Selection<'a> {
+    ledger: &'a Ledger,
+    filter: RecordFilter,
+    /// The filter for each recipient that its name stands for.
+    parts: Vec<RecordFilter>,
+}
+
+impl<'a> Selection<'a> {
+    fn new(ledger: &'a Ledger, namesakes: &Namesakes, filter: RecordFilter) -> Result<Self> {
+        let only = |recipient| RecordFilter { recipient: Some(recipient), ..filter.clone() };
+        let parts = match &filter.recipient {
+            Some(name) => namesakes.find(ledger, name)?.into_iter().map(only).collect(),
+            None => vec![filter.clone()],
+        };
+        Ok(Self { ledger, filter, parts })
+    }
+
+    fn list(&self, after: Option<&Record>, limit: usize) -> Result<CursorPage> {
+        let mut records = Vec::new();
+        for part in &self.parts {
+            // Read one extra record to detect whether there is a next page.
+            records.extend(self.ledger.list(part, after, limit + 1)?);
+            records.sort_by_cached_key(|record| Reverse((record.time_ms, record.id.clone())));
+            records.truncate(limit + 1);
+        }
+        let has_more = records.len() > limit;
+        records.truncate(limit);
+        let next = if has_more { records.last().map(|record| record.id.clone()) } else { None };
+        Ok((records, next))
+    }
 }
 
 fn search(
-    ledger: &Ledger,
-    filter: &RecordFilter,
+    selection: &Selection,
     text: &str,
     mut after: Option<Record>,
     limit: usize,
 ) -> Result<CursorPage> {
+    let Selection { ledger, filter, .. } = selection;
     let exact = match (text.parse::<RecordId>(), text.parse::<Digest>()) {
         (_, Ok(digest)) => ledger.by_stego_digest(&digest)?,
         (Ok(id), _) => ledger.get(&id)?,
@@ -83,7 +108,7 @@ fn search(
     let query = TextQuery::new(text);
     let mut found = Vec::new();
     for _ in 0..SEARCH_RECORDS_MAX / RECORDS_PAGE_MAX {
-        let (mut page, next) = list(ledger, filter, after.as_ref(), RECORDS_PAGE_MAX)?;
+        let (mut page, next) = selection.list(after.as_ref(), RECORDS_PAGE_MAX)?;
         for record in page.iter().filter(|record| query.matches(record)) {
             found.push(record.clone());
             if found.len() == limit {
@@ -181,6 +206,29 @@ mod tests {
         assert_eq!(search(&fixture, "n1", Some("b1"), 10).await, ("a1".into(), false));
         let method = record("a1", "x").method.to_string();
         assert_eq!(search(&fixture, &method, None, 10).await.0, "b1 a2 a1");
+    }
+
+    #[tokio::test]
+    async fn name_lists_all_namesakes_page_by_page() {
+        let fixture = TestService::new();
+        let list = async |name: &str, after: Option<RecordId>| {
+            let filter = RecordFilter { recipient: name.parse().ok(), ..Default::default() };
+            let request = ListRequest { filter, after, limit: 2, ..Default::default() };
+            let page = fixture.service.records(request).await.unwrap();
+            let ids: Vec<&str> = page.records.iter().map(|view| view.record.id.as_str()).collect();
+            (ids.join(" "), page.next)
+        };
+        for (id, name) in [("r1", "Tom <a@x.org>"), ("r2", "Tom"), ("r3", "Tim <a@x.org>")] {
+            fixture.ledger.insert(mark_record(id, name)).await;
+        }
+        assert_eq!(list("tom", None).await, ("r2 r1".into(), None));
+        for (id, name) in [("r4", "TOM <b@x.org>"), ("r5", "Tom <A@x.org>")] {
+            fixture.ledger.insert(mark_record(id, name)).await;
+        }
+        let (first, next) = list("tom", None).await;
+        assert_eq!([first, list("tom", next).await.0], ["r5 r4", "r2 r1"]);
+        assert_eq!(list("Tom <a@x.org>", None).await, ("r5 r1".into(), None));
+        assert_eq!(list("Tom <>", None).await, ("r2".into(), None));
     }
 
     #[tokio::test]

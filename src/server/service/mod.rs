@@ -54,6 +54,7 @@ pub use self::trace::TraceRequest;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_cluster::ledger::index::Indexer;
+use stegcluster_cluster::ledger::namesakes::Namesakes;
 use stegcluster_cluster::observe::events::EventBus;
 use stegcluster_cluster::observe::history::HistoryRecorder;
 use stegcluster_cluster::observe::metrics::Metrics;
@@ -147,6 +148,7 @@ struct ServiceState {
     default_cover_sha256: Digest,
     /// By the SHA-256 of the file.
     pixel_digests: quick_cache::sync::Cache<Digest, Digest>,
+    namesakes: Arc<Namesakes>,
     /// Held while a name is being erased.
     erasing: tokio::sync::Mutex<()>,
     /// Recently received images and their digests. The key is the length of the file.
@@ -166,6 +168,7 @@ impl Service {
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),
             visitor_quota: Mutex::default(),
+            namesakes: Arc::default(),
             erasing: tokio::sync::Mutex::default(),
             deps,
         };

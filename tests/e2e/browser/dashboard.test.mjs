@@ -1294,13 +1294,14 @@ describe("batches and formats", () => {
       await textIs(page, "#mark-outcome [role=alert]", /^Could not read the list of recipients.*[Ll]ine 2/);
       assert.deepEqual(requests, []);
 
-      await page.setInputFiles("#mark-list-file", text("list.csv", Buffer.from('\ufeffname,email\r\n"Weber, Ida",ida@example.org\r\n=1+1,sum@example.org\r\n')));
+      await page.setInputFiles("#mark-list-file", text("list.csv", Buffer.from('\ufeffname,email\r\n"Weber, Ida",ida@example.org\r\n=Ä1+1,sum@example.org\r\n')));
       await mark(page, /^Marked 2 of 2 copies/);
-      await textIs(page, "#mark-list", /^2 recipients, read as a table/);
-      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida ida@example.org", "=1+1 sum@example.org"]);
+      await textIs(page, "#mark-list", /^2 recipients, read as a table, with the names from “name”, and the addresses from “email”/);
+      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida ida@example.org", "=Ä1+1 sum@example.org"]);
       await assertAccessible(page, "a parsed list");
-      const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=1+1,sum@example.org,a._1+1.jpg,${requests[1].id},`];
-      assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `recipient,email,file,record,zip\r\n${rows.join("\r\n")}\r\n`);
+      const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=Ä1+1,sum@example.org,a._Ä1+1.jpg,${requests[1].id},`];
+      assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `\ufeffrecipient,email,file,record,zip\r\n${rows.join("\r\n")}\r\n`);
+      assert.deepEqual(requests.map(({ recipient }) => recipient), ["Weber, Ida <ida@example.org>", "=Ä1+1 <sum@example.org>"]);
     });
   });
 

@@ -14,6 +14,8 @@ use crate::output;
 /// The copy that the user asks for.
 pub struct WantedCopy<'a> {
     pub recipient: &'a Recipient,
+    /// True if the manifest has the record of the file at the copy's path.
+    pub is_listed: bool,
     pub format: CopyFormat,
     pub background: Option<Background>,
     pub metadata: Option<Metadata>,
@@ -97,7 +99,16 @@ pub fn judge(existing: Existing, wanted: &WantedCopy, force: bool) -> CopyAction
 
 fn compare_recipient(copy: &RecordView, wanted: &WantedCopy) -> Option<Difference> {
     let mark = watermark(copy);
-    if mark.recipient.as_ref() == Some(wanted.recipient) {
+    let is_wanted = |recorded: &Recipient| {
+        let has_address = match (recorded.address(), wanted.recipient.address()) {
+            (Some(recorded), Some(wanted)) => recorded.eq_ignore_ascii_case(wanted),
+            (None, None) => true,
+            // The manifest has the addresses of its copies, and is checked too.
+            (Some(_), None) | (None, Some(_)) => wanted.is_listed,
+        };
+        has_address && recorded.name() == wanted.recipient.name()
+    };
+    if mark.recipient.as_ref().is_some_and(is_wanted) {
         return None;
     }
     Some(Difference::Recipient { name: mark.display_recipient().to_owned() })
@@ -178,7 +189,13 @@ mod tests {
 
     fn judge_for_anna(existing: Existing, metadata: Option<Metadata>, force: bool) -> CopyAction {
         let recipient = &"anna".parse().unwrap();
-        let wanted = WantedCopy { recipient, format: CopyFormat::Auto, background: None, metadata };
+        let wanted = WantedCopy {
+            recipient,
+            is_listed: false,
+            format: CopyFormat::Auto,
+            background: None,
+            metadata,
+        };
         judge(existing, &wanted, force)
     }
 
@@ -202,6 +219,23 @@ mod tests {
             (Existing::Unknown, CopyAction::Block(Conflict::Unknown)),
         ] {
             assert_eq!(judge_for_anna(existing, None, false), verdict);
+        }
+    }
+
+    #[test]
+    fn copy_of_a_namesake_is_not_kept() {
+        for (recorded, is_listed, is_kept) in [
+            ("Tom <A@x.org>", false, true),
+            ("Tom <b@x.org>", true, false),
+            ("Tom", true, true),
+            ("Tom", false, false),
+        ] {
+            let recipient = &"Tom <a@x.org>".parse().unwrap();
+            let format = CopyFormat::Auto;
+            let wanted =
+                WantedCopy { recipient, is_listed, format, background: None, metadata: None };
+            let action = judge(Existing::CopyOfThisImage(copy(recorded, None)), &wanted, false);
+            assert_eq!(matches!(action, CopyAction::Keep(_)), is_kept, "{recorded}");
         }
     }
 

@@ -1,7 +1,8 @@
 //! The CSV file that lists the copies in a directory, for a mail merge.
 //!
-//! A manifest never loses a row, because only it has the addresses. If a path gets another copy, the
-//! old row loses only its `file`, so that a mail merge cannot send the new copy to the old address.
+//! A manifest never loses a row, because it may have an address that the record lacks. If a path gets
+//! another copy, the old row loses only its `file`, so that a mail merge cannot send the new copy to
+//! the old address.
 //!
 //! A run holds a lock from [`Manifest::open`] on. It writes the whole file at most three times, and
 //! otherwise appends to it.
@@ -15,33 +16,23 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
+use stegcluster_api::file_name::MANIFEST_NAME;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
-use stegcluster_api::record::Recipient;
+use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
-use crate::files::{self, EscapedPath as _};
+use super::manifest_file::{self, Row, Table};
+use crate::files::EscapedPath as _;
 use crate::output::destination::Destination;
 use crate::{interrupt, output};
 
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
-const RECIPIENT_COLUMN: usize = 0;
-const EMAIL_COLUMN: usize = 1;
-const FILE_COLUMN: usize = 2;
-const RECORD_COLUMN: usize = 3;
-/// A spreadsheet that expects another separator than the comma ignores our quotes. It then begins a
-/// new cell after each of these.
-const CELL_ENDS: [char; 4] = [';', '\t', '\r', '\n'];
-
-type Row = [String; HEADER.len()];
 
 /// The copies below one directory, of this run and of earlier ones.
 pub struct Manifest {
     dir: PathBuf,
-    /// The oldest first.
-    rows: Vec<Row>,
+    table: Table,
     /// The index of the row of each copy, by its path relative to `dir`. Also has the paths of
     /// [`Self::withhold`], although their rows show none.
     row_by_file: HashMap<String, usize>,
@@ -49,6 +40,8 @@ pub struct Manifest {
     row_by_record: HashMap<String, usize>,
     /// The paths of earlier runs, by their lower case.
     spellings: HashMap<String, Vec<String>>,
+    /// The indexes of the rows of earlier runs, by their [`simplified`] path.
+    rows_by_simplified_file: HashMap<String, Vec<usize>>,
     /// The indexes of the withheld rows whose copies were gone already. Their names may now be those
     /// of other people.
     without_copy: BTreeSet<usize>,
@@ -73,10 +66,14 @@ impl Manifest {
     /// Waits for other runs in `dir`, and reads its manifest, if there is one.
     ///
     /// # Errors
-    /// It cannot be read or written. It is never replaced then, because only its rows have the
-    /// addresses.
+    /// It cannot be read or written. It is never replaced then.
     pub fn open(dir: &Path) -> Result<Self> {
-        Self::read(dir, lock(dir)?)
+        let lock = lock(dir)?;
+        let path = dir.join(MANIFEST_NAME);
+        // A pipe would block a reader.
+        let is_usable = path.is_file() || !path.exists();
+        ensure!(is_usable, "{} is not a regular file; rename or delete it", path.escaped());
+        Self::new(dir, Table::read(&path)?, lock)
     }
 
     /// Like [`Self::open`], but returns `None` unless `dir` has a manifest of ours that lists one of
@@ -90,49 +87,72 @@ impl Manifest {
             return Ok(None);
         }
         let lock = lock(dir)?;
-        let rows = read_rows(&path).unwrap_or_default();
-        let files: BTreeSet<&str> = rows.iter().map(|row| row[FILE_COLUMN].as_str()).collect();
+        let table = Table::read(&path).unwrap_or_default();
+        let files: BTreeSet<&str> = table.rows.iter().map(|row| row.file.as_str()).collect();
         let is_listed = paths.any(|path| files.contains(relative(dir, path).as_str()));
-        is_listed.then(|| Self::read(dir, lock)).transpose()
+        is_listed.then(|| Self::new(dir, table, lock)).transpose()
     }
 
-    fn read(dir: &Path, lock: Option<File>) -> Result<Self> {
+    fn new(dir: &Path, table: Table, lock: Option<File>) -> Result<Self> {
         let path = dir.join(MANIFEST_NAME);
-        // A pipe would block a reader.
-        let is_usable = path.is_file() || !path.exists();
-        ensure!(is_usable, "{} is not a regular file; rename or delete it", path.escaped());
         Destination::open(&path, true)?;
-        let rows = read_rows(&path)?;
+        let rows = &table.rows;
         if !rows.is_empty() {
             // Some file systems have no modes.
             let _ = fs::set_permissions(&path, Permissions::from_mode(PRIVATE_MODE));
         }
-        let index = |column: usize| {
-            let cells = rows.iter().map(|row| row[column].clone()).zip(0..);
+        let index = |cell: fn(&Row) -> &String| {
+            let cells = rows.iter().map(|row| cell(row).clone()).zip(0..);
             cells.filter(|(cell, _)| !cell.is_empty()).collect()
         };
         Ok(Self {
             dir: dir.to_owned(),
-            row_by_file: index(FILE_COLUMN),
-            row_by_record: index(RECORD_COLUMN),
+            row_by_file: index(|row| &row.file),
+            row_by_record: index(|row| &row.record),
             spellings: rows
                 .iter()
-                .map(|row| row[FILE_COLUMN].clone())
+                .map(|row| row.file.clone())
                 .into_group_map_by(|file| file.to_lowercase()),
+            rows_by_simplified_file: rows
+                .iter()
+                .map(|row| simplified(&row.file))
+                .zip(0..)
+                .into_group_map(),
             without_copy: BTreeSet::new(),
             saved: Saved::Earlier(rows.len()),
-            rows,
+            table,
             _lock: lock,
         })
     }
 
     /// Returns true if it lists no copy.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.table.rows.is_empty()
     }
 
     pub fn path(&self) -> PathBuf {
         self.dir.join(MANIFEST_NAME)
+    }
+
+    /// Returns true if an earlier run has listed the copy with this `record`.
+    pub fn has_record(&self, record: &RecordId) -> bool {
+        self.row_by_record.contains_key(record.as_str())
+    }
+
+    /// Returns the listed copy for `to` whose path lacks only the combining marks of `path`, unless
+    /// `path` exists. Stored manifests have such paths for names in Thai or Hindi.
+    pub fn simpler_path(&self, to: &ListedRecipient, path: &Path) -> Option<PathBuf> {
+        let file = relative(&self.dir, path);
+        let indexes = self.rows_by_simplified_file.get(&simplified(&file))?;
+        let lacks_only_marks = |listed: &str| {
+            listed
+                .chars()
+                .zip(file.chars())
+                .all(|(old, new)| old == new || to.name.contains(new) && old == '_')
+        };
+        let mut rows = indexes.iter().map(|&index| &self.table.rows[index]);
+        let row = rows.find(|row| row.recipient == to.name && lacks_only_marks(&row.file))?;
+        (!path.exists() && self.has_copy(row)).then(|| self.dir.join(&row.file))
     }
 
     /// Takes `paths` out of the file before they get other copies, so that a killed run leaves no
@@ -144,7 +164,7 @@ impl Manifest {
             return Ok(());
         }
         for index in indexes {
-            if !self.has_copy(&self.rows[index]) {
+            if !self.has_copy(&self.table.rows[index]) {
                 self.without_copy.insert(index);
             }
             self.set_file(index, "");
@@ -155,8 +175,8 @@ impl Manifest {
     /// Checks that the copy with this `record` is not listed with another address. A killed run may
     /// have left its row without a file, so that [`Self::check_addresses`] cannot know.
     pub fn check_owner(&self, recipient: &ListedRecipient, record: &RecordId) -> Result<()> {
-        let row = self.row_by_record.get(record.as_str()).map(|&index| &self.rows[index]);
-        match row.filter(|row| !row[EMAIL_COLUMN].is_empty()).zip(recipient.email.as_ref()) {
+        let row = self.row_by_record.get(record.as_str()).map(|&index| &self.table.rows[index]);
+        match row.filter(|row| !row.email.is_empty()).zip(recipient.email.as_ref()) {
             Some((row, new)) => self.check_address(row, new),
             None => Ok(()),
         }
@@ -168,31 +188,37 @@ impl Manifest {
         let at_path = self.row_by_file.get(&file).copied();
         // A user may have duplicated a copy, and its row must then keep its own file.
         let is_here =
-            |index: &usize| at_path == Some(*index) || self.rows[*index][FILE_COLUMN].is_empty();
-        let has_record = |index: &usize| self.rows[*index][RECORD_COLUMN] == record.as_str();
+            |index: &usize| at_path == Some(*index) || self.table.rows[*index].file.is_empty();
+        let has_record = |index: &usize| self.table.rows[*index].record == record.as_str();
         let by_record = || self.row_by_record.get(record.as_str()).copied().filter(is_here);
         let own = at_path.filter(has_record).or_else(by_record);
         let replaced = at_path.filter(|index| !self.without_copy.contains(index));
-        let earlier = own.or(replaced).map(|index| &self.rows[index]);
-        let namesake = earlier.filter(|row| row[RECIPIENT_COLUMN] == recipient.name.as_str());
-        let known_email = || Some(namesake?[EMAIL_COLUMN].clone());
+        let earlier = own.or(replaced).map(|index| &self.table.rows[index]);
+        let namesake = earlier.filter(|row| row.recipient == recipient.name.as_str());
+        let known_email = || Some(namesake?.email.clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
-        let row = [recipient.name.to_string(), email, file.clone(), record.to_string()];
+        let row = Row {
+            recipient: recipient.name.clone(),
+            email,
+            file: file.clone(),
+            record: record.to_string(),
+            added: own.map(|index| self.table.rows[index].added.clone()).unwrap_or_default(),
+        };
         if own.is_none() || own != at_path {
             self.unlist(&file);
         }
         self.unlist_other_spellings(&file);
-        self.row_by_file.insert(file, own.unwrap_or(self.rows.len()));
+        self.row_by_file.insert(file, own.unwrap_or(self.table.rows.len()));
         match own {
             Some(index) => self.set_row(index, row),
-            None => self.rows.push(row),
+            None => self.table.rows.push(row),
         }
     }
 
     /// Takes `path` out of its row, unless that has `record`, which is that of the file now there.
     pub fn unlist_if_swapped(&mut self, path: &Path, record: Option<&RecordId>) {
         let file = relative(&self.dir, path);
-        let listed = self.row_by_file.get(&file).map(|&it| self.rows[it][RECORD_COLUMN].as_str());
+        let listed = self.row_by_file.get(&file).map(|&it| self.table.rows[it].record.as_str());
         if listed != record.map(RecordId::as_str) {
             self.unlist(&file);
         }
@@ -216,16 +242,16 @@ impl Manifest {
     }
 
     fn set_file(&mut self, index: usize, file: &str) {
-        let mut row = self.rows[index].clone();
-        file.clone_into(&mut row[FILE_COLUMN]);
+        let mut row = self.table.rows[index].clone();
+        file.clone_into(&mut row.file);
         self.set_row(index, row);
     }
 
     fn set_row(&mut self, index: usize, row: Row) {
-        if self.rows[index] == row {
+        if self.table.rows[index] == row {
             return;
         }
-        self.rows[index] = row;
+        self.table.rows[index] = row;
         self.saved = match self.saved {
             Saved::Earlier(_) => Saved::Earlier(0),
             Saved::Prefix(count) | Saved::Outdated(count) => Saved::Outdated(count),
@@ -234,13 +260,16 @@ impl Manifest {
 
     /// Puts the new rows on the disk. Changes of other rows may wait for [`Self::finish`].
     pub fn save(&mut self) -> Result<()> {
-        let total = self.rows.len();
+        let total = self.table.rows.len();
         let (count, appended) = match self.saved {
             Saved::Earlier(count) if count < total => return self.rewrite(),
             Saved::Prefix(count) if count < total => (count, Saved::Prefix(total)),
             Saved::Outdated(count) if count < total => (count, Saved::Outdated(total)),
             _ => return Ok(()),
         };
+        if !self.table.can_append_to(count) {
+            return self.rewrite();
+        }
         self.append(count)?;
         self.saved = appended;
         Ok(())
@@ -255,26 +284,27 @@ impl Manifest {
     }
 
     fn rewrite(&mut self) -> Result<()> {
-        write_rows(&self.path(), &self.rows)?;
-        self.saved = Saved::Prefix(self.rows.len());
+        Destination::open(&self.path(), true)?.private().write(&self.table.to_file()?)?;
+        self.saved = Saved::Prefix(self.table.rows.len());
         Ok(())
     }
 
     /// Appends the rows from `first` on. A write that fails leaves no half row.
     fn append(&self, first: usize) -> Result<()> {
-        let lines = to_csv(&self.rows[first..])?;
-        let append = || {
+        let lines = self.table.lines_from(first)?;
+        let append = || -> Result<()> {
             let mut file = File::options().append(true).open(self.path())?;
             let old_bytes = file.metadata()?.len();
+            manifest_file::check_size(old_bytes + lines.len() as u64)?;
             let written = file.write_all(&lines).and_then(|()| file.sync_data());
-            written.inspect_err(|_| drop(file.set_len(old_bytes)))
+            Ok(written.inspect_err(|_| drop(file.set_len(old_bytes)))?)
         };
         append().with_context(|| format!("cannot write {}", self.path().escaped()))
     }
 
     /// Returns true if the copy of `row` is still in the directory.
     fn has_copy(&self, row: &Row) -> bool {
-        !row[FILE_COLUMN].is_empty() && self.dir.join(&row[FILE_COLUMN]).exists()
+        !row.file.is_empty() && self.dir.join(&row.file).exists()
     }
 
     /// Checks that no recipient would inherit the copies of a namesake, or get a second set.
@@ -284,13 +314,12 @@ impl Manifest {
     pub fn check_addresses(&self, recipients: &[ListedRecipient]) -> Result<()> {
         let addressed = || recipients.iter().filter_map(|it| Some((&it.name, it.email.as_ref()?)));
         let emails: BTreeMap<String, &String> =
-            addressed().map(|(name, email)| (name.as_str().to_lowercase(), email)).collect();
-        let names: BTreeMap<String, &Recipient> =
+            addressed().map(|(name, email)| (name.to_lowercase(), email)).collect();
+        let names: BTreeMap<String, &String> =
             addressed().map(|(name, email)| (email.to_lowercase(), name)).collect();
         let path = self.path().escaped();
-        let rows =
-            self.rows.iter().filter(|row| !row[EMAIL_COLUMN].is_empty() && self.has_copy(row));
-        for row @ [name, email, ..] in rows {
+        let rows = self.table.rows.iter().filter(|row| !row.email.is_empty() && self.has_copy(row));
+        for row @ Row { recipient: name, email, .. } in rows {
             match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
                 (Some(new), _) => self.check_address(row, new)?,
                 (None, Some(new)) => bail!(
@@ -305,7 +334,7 @@ impl Manifest {
         Ok(())
     }
 
-    fn check_address(&self, [name, email, ..]: &Row, new: &str) -> Result<()> {
+    fn check_address(&self, Row { recipient: name, email, .. }: &Row, new: &str) -> Result<()> {
         let path = self.path().escaped();
         ensure!(
             new.eq_ignore_ascii_case(email),
@@ -319,12 +348,8 @@ impl Manifest {
     /// Returns the names that are not among `recipients`, and whose copies are in the directory.
     pub fn other_names(&self, recipients: &[ListedRecipient]) -> Vec<&str> {
         let current: BTreeSet<&str> = recipients.iter().map(|it| it.name.as_str()).collect();
-        let others = self.rows.iter().filter(|row| !current.contains(&*row[RECIPIENT_COLUMN]));
-        others
-            .filter(|row| self.has_copy(row))
-            .map(|row| &*row[RECIPIENT_COLUMN])
-            .unique()
-            .collect()
+        let others = self.table.rows.iter().filter(|row| !current.contains(&*row.recipient));
+        others.filter(|row| self.has_copy(row)).map(|row| &*row.recipient).unique().collect()
     }
 }
 
@@ -351,55 +376,9 @@ fn lock(dir: &Path) -> Result<Option<File>> {
     }
 }
 
-fn write_rows(path: &Path, rows: &[Row]) -> Result<()> {
-    let file = [to_csv(&[HEADER.map(str::to_owned)])?, to_csv(rows)?].concat();
-    Destination::open(path, true)?.private().write(&file)
-}
-
-fn to_csv(rows: &[Row]) -> Result<Vec<u8>> {
-    let mut writer = csv::Writer::from_writer(Vec::new());
-    for row in rows {
-        writer.write_record(row.iter().map(|cell| as_text(cell)))?;
-    }
-    Ok(writer.into_inner()?)
-}
-
-/// Returns no rows if the file at `path` is missing or empty.
-fn read_rows(path: &Path) -> Result<Vec<Row>> {
-    if !path.exists() || path.metadata().is_ok_and(|file| file.len() == 0) {
-        return Ok(Vec::new());
-    }
-    parse(&files::read(path, u64::MAX)?).with_context(|| {
-        format!(
-            "{} is not CSV with the columns {}; correct or rename that file",
-            path.escaped(),
-            HEADER.join(",")
-        )
-    })
-}
-
-/// Returns the rows of `file`, or `None` if it is no manifest.
-fn parse(file: &[u8]) -> Option<Vec<Row>> {
-    let mut reader = csv::Reader::from_reader(file);
-    reader.headers().ok().filter(|header| header.iter().eq(HEADER))?;
-    let rows = reader.deserialize().map(|row: csv::Result<Row>| Some(row.ok()?.map(from_text)));
-    rows.collect()
-}
-
-/// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the
-/// dashboard's `delivery.js` does the same.
-fn as_text(cell: &str) -> String {
-    let escape = |part: &str| if starts_formula(part) { format!("'{part}") } else { part.into() };
-    cell.split_inclusive(CELL_ENDS).map(escape).collect()
-}
-
-/// Reverts [`as_text`].
-fn from_text(cell: String) -> String {
-    let unescaped = cell.split_inclusive(CELL_ENDS).map(|part| match part.strip_prefix('\'') {
-        Some(rest) if starts_formula(rest) => rest,
-        _ => part,
-    });
-    unescaped.collect()
+/// Returns `file` with `_` for each character that is no letter or digit.
+fn simplified(file: &str) -> String {
+    file.replace(|c: char| !c.is_alphanumeric() && c != '/', "_")
 }
 
 #[cfg(test)]
@@ -417,7 +396,7 @@ mod tests {
     }
 
     fn list(manifest: &mut Manifest, person: &str, file: &str, record: &str) {
-        let list = RecipientList::parse(format!("name,email\n{person}").as_bytes(), &[]).unwrap();
+        let list = RecipientList::parse(&format!("name,email\n{person}"), &[]).unwrap();
         let path = manifest.dir.join(file);
         manifest.insert(&list.recipients[0], &path, &record.parse().unwrap());
         manifest.save().unwrap();
@@ -426,12 +405,12 @@ mod tests {
     #[test]
     fn rows_outlast_their_files_and_are_no_formulas() {
         let dir = tempfile::tempdir().unwrap();
-        rows_after(dir.path(), |it| list(it, "\"=1,2\",a@x.org", "-gone", "r1"));
+        rows_after(dir.path(), |it| list(it, "\"=A1,2\",a@x.org", "-gone", "r1"));
         let rows = rows_after(dir.path(), |it| {
             list(it, "ida,i@x.org", "a", "r2");
             list(it, "tom,", "b", "r3");
         });
-        assert_eq!(rows, "\"'=1,2\",a@x.org,'-gone,r1\nida,i@x.org,a,r2\ntom,,b,r3\n");
+        assert_eq!(rows, "\"'=A1,2\",a@x.org,'-gone,r1\nida,i@x.org,a,r2\ntom,,b,r3\n");
     }
 
     #[test]
@@ -458,7 +437,7 @@ mod tests {
         rows_after(dir.path(), |it| list(it, "ida,i@x.org", "a", "r1"));
         rows_after(dir.path(), |it| it.withhold([&*dir.path().join("a")].into_iter()).unwrap());
         let rows = rows_after(dir.path(), |it| {
-            let namesake = RecipientList::parse(b"name,email\nida,other@x.org", &[]).unwrap();
+            let namesake = RecipientList::parse("name,email\nida,other@x.org", &[]).unwrap();
             it.check_owner(&namesake.recipients[0], &"r1".parse().unwrap()).unwrap_err();
             list(it, "ida,", "a", "r1");
             it.finish().unwrap();
@@ -517,21 +496,15 @@ mod tests {
     }
 
     #[test]
-    fn no_separator_starts_a_formula() {
+    fn first_accent_gives_the_file_a_byte_order_mark() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(MANIFEST_NAME);
-        for cell in ["Tom;=1+2;", "a; +1", "a;\"=1", "a\n@b", "a\t-1", " =1", "'=1", "a,=1;\t=2"] {
-            let row: Row = std::array::from_fn(|_| cell.to_owned());
-            write_rows(&path, std::slice::from_ref(&row)).unwrap();
-            for separator in *b",;\t" {
-                let mut reader = csv::ReaderBuilder::new();
-                let reader = reader.delimiter(separator).flexible(true).from_path(&path).unwrap();
-                for read in reader.into_records().map(Result::unwrap) {
-                    let is_formula = |it: &str| it.trim_start().starts_with(['=', '+', '-', '@']);
-                    assert!(!read.iter().any(is_formula), "{read:?}");
-                }
-            }
-            assert_eq!(read_rows(&path).unwrap(), [row]);
+        let mut manifest = Manifest::open(dir.path()).unwrap();
+        for (person, start) in
+            [("ida,", "recipient,"), ("Jörg,", "\u{feff}recipient,"), ("Zoë,", "\u{feff}r")]
+        {
+            list(&mut manifest, person, person, "r");
+            let file = fs::read_to_string(manifest.path()).unwrap();
+            assert!(file.starts_with(start) && file.contains(person), "{file}");
         }
     }
 

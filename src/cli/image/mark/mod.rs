@@ -6,6 +6,7 @@
 
 mod existing;
 mod manifest;
+mod manifest_file;
 mod plan;
 
 use std::cell::OnceCell;
@@ -23,7 +24,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::problem::Code;
-use stegcluster_api::recipients::{ListedRecipient, RecipientList};
+use stegcluster_api::recipients::{LIST_BYTES_MAX, ListFormat, ListedRecipient, RecipientList};
 use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
@@ -96,12 +97,13 @@ pub struct MarkArgs {
     /// Images or directories, or `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
-    /// Recipient of a copy; may be repeated
+    /// Recipient of a copy: a name, or 'Name <mail address>'; may be repeated
     #[arg(long = "for", value_name = "NAME", required_unless_present = "for_file")]
     recipients: Vec<Recipient>,
     /// A list of recipients; `-` is standard input
     ///
-    /// One name on each line, or CSV with a header such as name,email. Any other list is rejected.
+    /// One recipient on each line, or CSV with a header such as name,email. The ledger gets each
+    /// name with its mail address. A list that can be read in two ways is rejected.
     #[arg(long, value_name = "FILE")]
     for_file: Option<PathBuf>,
     /// Name of the image in the ledger [default: its file name]
@@ -244,8 +246,9 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
             metadata: MetadataPolicy::new(OutputKind::MarkedCopy, metadata),
         },
     };
-    let jobs = plan::plan(batch.take_images(), &delivery)?;
+    let mut jobs = plan::plan(batch.take_images(), &delivery)?;
     let manifests = open_manifests(args, &delivery, &jobs)?;
+    use_listed_paths(&mut jobs, &recipients, &manifests);
     let cluster = args.servers.ledger_cluster_or_new(args.init)?;
     let client = watermark_client(cluster.watermark_servers()?);
     for (root, manifest) in &manifests {
@@ -330,6 +333,22 @@ fn open_manifests(
     Ok(manifests)
 }
 
+/// Gives each copy that exists the path under which its manifest lists it.
+fn use_listed_paths(
+    jobs: &mut [Job<Result<ImagePlan>>],
+    recipients: &[ListedRecipient],
+    manifests: &BTreeMap<PathBuf, Mutex<Manifest>>,
+) {
+    for plan in jobs.iter_mut().flat_map(|job| &mut job.input) {
+        let Some(manifest) = manifests.get(&plan.root).map(Mutex::lock) else { continue };
+        for (to, target) in recipients.iter().zip(&mut plan.targets) {
+            if let Some(listed) = manifest.simpler_path(to, &target.path) {
+                target.path = listed;
+            }
+        }
+    }
+}
+
 /// Returns the paths of the copies that belong into the manifest of `root`.
 fn targets_in<'a>(
     root: &'a Path,
@@ -355,7 +374,7 @@ impl Marker<'_> {
         let source = Source { path, bytes, sha256, pixel_digest: OnceCell::new(), session };
         let mut outcomes = Vec::new();
         let result = self.delivery.recipients.iter().zip(&targets).try_for_each(|(to, target)| {
-            outcomes.push(self.provide_copy(&source, &to.name, target)?);
+            outcomes.push(self.provide_copy(&source, &to.recipient, &root, target)?);
             anyhow::Ok(())
         });
         if !is_stdio(path)
@@ -382,7 +401,7 @@ impl Marker<'_> {
             manifest.save()?;
         }
         let mut errors = itertools::izip!(self.delivery.recipients, &targets, &outcomes)
-            .filter_map(|(to, target, outcome)| outcome.problem(&target.path, &to.name))
+            .filter_map(|(to, target, outcome)| outcome.problem(&target.path, &to.recipient))
             .collect_vec();
         if let Err(error) = result {
             errors.push(self.no_copy_from(outcomes.len()));
@@ -406,14 +425,23 @@ impl Marker<'_> {
         &self,
         source: &Source,
         to: &Recipient,
+        root: &Path,
         target: &CopyPath,
     ) -> Result<CopyOutcome> {
         let MarkArgs { format, background, metadata, force, .. } = *self.args;
-        let wanted = WantedCopy { recipient: to, format, background, metadata };
         let action = if existing::overwrites_anything(target, force) {
             CopyAction::Write
         } else {
-            existing::judge(self.inspect(source, target)?, &wanted, force)
+            let existing = self.inspect(source, target)?;
+            let is_listed = match (&existing, self.manifests.get(root)) {
+                (
+                    Existing::CopyOfThisImage(view) | Existing::CopyOfOtherImage(view),
+                    Some(manifest),
+                ) => manifest.lock().has_record(&view.record.id),
+                _ => false,
+            };
+            let wanted = WantedCopy { recipient: to, is_listed, format, background, metadata };
+            existing::judge(existing, &wanted, force)
         };
         match action {
             CopyAction::Keep(view) => Ok(CopyOutcome::Kept(view)),
@@ -611,12 +639,16 @@ impl Source<'_> {
     }
 }
 
-/// Returns the recipients from `--for` and `--for-file`, and prints the warnings about them.
+/// Returns the recipients from `--for` and `--for-file`, and prints how they were read.
 fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
     let file = args.for_file.as_deref();
-    let text = file.map(|file| read(file, FILES_BYTES_MAX)).transpose()?.unwrap_or_default();
+    let text =
+        file.map(|file| files::read_text(file, LIST_BYTES_MAX)).transpose()?.unwrap_or_default();
     let context = || file.map_or_else(|| "--for".to_owned(), Path::escaped);
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
+    if list.format == ListFormat::Csv {
+        output::eprint(&format!("{}: {}", context(), describe_columns(&list)));
+    }
     list.warnings.iter().for_each(|warning| output::error(warning));
     for name in args.recipients.iter().filter(|name| name.as_str().contains(',')) {
         output::error(&format!(
@@ -624,4 +656,17 @@ fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
         ));
     }
     Ok(list.recipients)
+}
+
+/// Says which columns of a table were used.
+fn describe_columns(list: &RecipientList) -> String {
+    let names = match &list.name_columns[..] {
+        [] => "no column has names".to_owned(),
+        [title] => format!("the names are from the column \"{title}\""),
+        titles => format!("the names are from the columns \"{}\"", titles.join("\" and \"")),
+    };
+    match &list.address_column {
+        Some(title) => format!("{names}, and the addresses are from the column \"{title}\""),
+        None => format!("{names}, and no column has addresses"),
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use stegcluster_api::codec::{copy_name, delivered_name};
+use stegcluster_api::file_name::delivered_name;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_imaging::decode::ImageFile;
@@ -101,10 +101,11 @@ fn plan_image(image: &BatchImage, root: &Path, delivery: &Delivery) -> Result<Im
     let subdirectory = relative.parent().unwrap_or(Path::new(""));
     let target = |to: &ListedRecipient| {
         let path = match delivery.layout {
-            Layout::Flat => root.join(subdirectory).join(copy_name(&name, &to.name, media_type)),
-            Layout::ByRecipient => {
-                root.join(&to.directory).join(subdirectory).join(delivered_name(&name, media_type))
-            }
+            Layout::Flat => root.join(subdirectory).join(to.safe_name.copy_name(&name, media_type)),
+            Layout::ByRecipient => root
+                .join(&to.safe_name.directory)
+                .join(subdirectory)
+                .join(delivered_name(&name, media_type)),
             Layout::Stdout => files::STDIO.into(),
         };
         CopyPath { path, media_type, is_input: false }
@@ -184,7 +185,7 @@ mod tests {
             BatchImage { path, root: None }
         };
         let delivery = Delivery {
-            recipients: &RecipientList::parse(list.as_bytes(), &[]).unwrap().recipients,
+            recipients: &RecipientList::parse(list, &[]).unwrap().recipients,
             layout: Layout::Flat,
             out: None,
             options: CopyOptions::default(),

@@ -169,8 +169,8 @@ fn header() {
 }
 
 fn recipients() {
-    let list = " ".repeat(LIST_BYTES_MAX + 1);
-    assert_eq!(RecipientList::parse(list.as_bytes(), &[]), Err(ListError::TooLarge));
+    let list = "a\n".repeat(LIST_BYTES_MAX as usize / 2);
+    assert_eq!(RecipientList::parse(&list, &[]), Err(ListError::TooLarge));
 }
 
 fn pixel_digest() {

@@ -125,7 +125,7 @@ export class Batch {
   async makeCopy({ file, key }, recipient, signal) {
     const body = new FormData();
     body.set("file", file);
-    body.set("for", recipient.name);
+    body.set("for", recipient.for);
     for (const [name, value] of Object.entries(this.options)) if (value) body.set(name, value);
     const send = (id) => requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
     const response = await send(recordIdFor(key)).catch((error) => {

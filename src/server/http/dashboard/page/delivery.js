@@ -4,7 +4,6 @@
 import { makeZip } from "./client-zip.min.js";
 import { loadCopy } from "./storage.js";
 
-const RECIPIENT_CHARS_MAX = 48;
 // File systems allow 255 bytes. The rest is for a number and the extension.
 const STEM_BYTES_MAX = 240;
 const MANIFEST_NAME = "manifest.csv";
@@ -12,7 +11,7 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 
 /**
  * @typedef {object} Delivery the one file that a recipient gets.
- * @property {{name, email?, directory}} recipient
+ * @property {{name, email?, directory, suffix}} recipient
  * @property {{name, isRenamed, copy}[]} files the finished copies, with their paths. `isRenamed` is
  *   true if another copy would have had the same path.
  * @property {boolean} isZip false if one image was chosen. The delivery is then that copy.
@@ -28,7 +27,7 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 export function deliveries({ rows, files, isSeveral }) {
   if (isSeveral) return rows.map((row) => zipDelivery(row, files.length));
   const finished = rows.filter((row) => row.copies.length);
-  const names = uniqueNames(finished.map(({ recipient, copies }) => copyName(copies[0], `.${safeName(recipient.name)}`)));
+  const names = uniqueNames(finished.map(({ recipient, copies }) => copyName(copies[0], `.${recipient.suffix}`)));
   const nameOf = new Map(finished.map((row, index) => [row, names[index]]));
   return rows.map((row) => {
     const name = nameOf.get(row);
@@ -46,8 +45,6 @@ function zipDelivery({ recipient, copies }, imageCount) {
 }
 
 // ---- Names ----
-
-const safeName = (name) => [...name.normalize()].slice(0, RECIPIENT_CHARS_MAX).join("").replace(/[^\p{L}\p{N}\-_.@+]/gu, "_");
 
 /**
  * Returns the original's path as `{stem, extension}`, with `suffix` and the extension of the copy's
@@ -82,8 +79,8 @@ function uniqueNames(wanted) {
 
 /**
  * Returns a CSV field (RFC 4180). An apostrophe keeps a spreadsheet from running it as a formula,
- * even if that splits the row at semicolons or tabs. `as_text` in the command's `manifest.rs` does
- * the same.
+ * even if that splits the row at semicolons or tabs. `as_text` in the command's `manifest_file.rs`
+ * does the same.
  */
 function csvField(text) {
   const inert = text.replace(/[^;\t\r\n]+/g, (part) => (/^[\s"']*[=+\-@]/.test(part) ? `'${part}` : part));
@@ -96,7 +93,9 @@ export function manifestFile(all) {
     files.map(({ name, copy }) => [recipient.name, recipient.email ?? "", isZip ? `${recipient.directory}/${name}` : name, copy.record.id, isZip ? zipName : ""]),
   );
   const text = [MANIFEST_COLUMNS, ...rows].map((row) => `${row.map(csvField).join(",")}\r\n`).join("");
-  return { name: MANIFEST_NAME, blob: new Blob([text], { type: "text/csv" }) };
+  // Without a byte order mark, Excel does not read the file as UTF-8.
+  const mark = /\P{ASCII}/u.test(text) ? "\ufeff" : "";
+  return { name: MANIFEST_NAME, blob: new Blob([mark, text], { type: "text/csv" }) };
 }
 
 /**

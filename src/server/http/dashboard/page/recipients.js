@@ -8,11 +8,6 @@ import { plural } from "./format.js";
 import { Outcome, typingPause } from "./outcome.js";
 import { state } from "./state.js";
 
-const FORMATS = {
-  lines: "read as one name on each line; a comma is part of the name",
-  csv: "read as a table with a header",
-};
-
 const textarea = byId("mark-names");
 const fileInput = byId("mark-list-file");
 const preview = new Outcome(byId("mark-list"));
@@ -23,8 +18,8 @@ let file = null;
 export const hasRecipients = () => file !== null || textarea.value.trim() !== "";
 
 /**
- * Parses the list as it is now. Returns `{format, warnings, recipients: {name, email?,
- * directory}[]}`.
+ * Parses the list as it is now. Returns `{format, name_columns, address_column, warnings,
+ * recipients: {name, email?, for, directory, suffix}[]}`.
  */
 export function readRecipients(signal) {
   const body = new FormData();
@@ -38,13 +33,22 @@ export function readRecipients(signal) {
  */
 export const addressNote = ({ name, email }) => (email && !name.includes(email) ? h("small", {}, ` ${email}`) : null);
 
+/** Says how the node has read the list. */
+function reading({ format, name_columns, address_column }) {
+  if (format === "lines") return "read as one name on each line; a comma is part of the name";
+  const names = name_columns.length && `the names from ${name_columns.map((title) => `“${title}”`).join(" and ")}`;
+  const addresses = address_column && `the addresses from “${address_column}”`;
+  return `read as a table, with ${[names, addresses].filter(Boolean).join(", and ")}`;
+}
+
 async function showList({ signal, progress, show }) {
   progress("Reading the list…");
   await typingPause(signal);
-  const { format, recipients, warnings } = await readRecipients(signal);
+  const list = await readRecipients(signal);
+  const { recipients, warnings } = list;
   const count = h("strong", {}, plural(recipients.length, "recipient"));
   const item = (recipient) => h("li", {}, h("bdi", {}, recipient.name), addressNote(recipient));
-  show(h("p", { role: "status" }, count, `, ${FORMATS[format] ?? format}.`), ...warningNotes(warnings), h("ol", {}, ...recipients.map(item)));
+  show(h("p", { role: "status" }, count, `, ${reading(list)}.`), ...warningNotes(warnings), h("ol", {}, ...recipients.map(item)));
 }
 
 /** Replaces the source of the list: `chosen` is a file, or null for the text. */

@@ -1,0 +1,183 @@
+//! Chooses the columns of a table that have the name and the mail address. A title only proposes a
+//! column, and the cells must agree. Begin with [`Columns::choose`].
+
+use itertools::Itertools as _;
+
+use super::LineFault;
+use super::header::{Header, Meaning, Row};
+use crate::mail_address::{has_address, is_address, split_mailbox};
+use crate::record::{escape_invisible, folded};
+
+/// A column that is not empty.
+#[derive(Clone, Copy)]
+pub(super) struct Column<'a> {
+    index: usize,
+    title: &'a str,
+    meaning: Meaning,
+    rows: &'a [Row],
+}
+
+impl<'a> Column<'a> {
+    /// Returns the cell in `row`, unless it is empty.
+    pub fn cell(self, row: &'a Row) -> Option<&'a str> {
+        row.cells.get(self.index).filter(|cell| !cell.is_empty())
+    }
+
+    /// Returns the title for a message, or else the column's number.
+    pub fn label(self) -> String {
+        if self.title.is_empty() {
+            (self.index + 1).to_string()
+        } else {
+            escape_invisible(self.title)
+        }
+    }
+
+    fn cells(self) -> impl Iterator<Item = &'a str> {
+        self.rows.iter().filter_map(move |row| self.cell(row))
+    }
+
+    /// Returns true if `condition` holds for at least half of the cells.
+    fn mostly(self, condition: impl Fn(&str) -> bool) -> bool {
+        2 * self.cells().filter(|cell| condition(cell)).count() >= self.cells().count()
+    }
+
+    /// Returns true if the cells could be names, or parts of names.
+    fn has_names(self) -> bool {
+        if self.meaning.is_name_title() {
+            return !self.cells().all(is_address);
+        }
+        let has_few_digits = |name: &str| {
+            name.matches(char::is_numeric).count() < name.matches(char::is_alphabetic).count()
+        };
+        let is_name = |cell: &str| {
+            let name = split_mailbox(cell).map_or(cell, |(name, _)| name);
+            has_few_digits(name) && !has_address(name) && !name.contains("://")
+        };
+        self.meaning != Meaning::Detail && self.mostly(is_name)
+    }
+
+    fn has_addresses(self) -> bool {
+        if self.meaning == Meaning::Address {
+            return self.cells().any(has_address);
+        }
+        let has_any = self.cells().any(is_address) || self.mostly(has_address);
+        has_any && !self.has_names()
+    }
+
+    /// Returns true if this column mostly repeats the cell of `part`, as `Tom Weber` repeats `Tom`.
+    fn repeats(self, part: Self) -> bool {
+        let pairs = self.rows.iter().filter_map(|row| self.cell(row).zip(part.cell(row)));
+        let has_part = |(whole, part): (&str, &str)| {
+            let [whole, part] =
+                [whole, part].map(|it| format!(" {} ", folded(&it.replace(',', " "))));
+            whole.contains(&part)
+        };
+        let (repeated, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| has_part(*pair));
+        repeated.len() >= others.len()
+    }
+}
+
+/// The columns that matter.
+pub(super) struct Columns<'a> {
+    /// The whole name. A row that lacks it gets its name from `parts`.
+    pub whole: Option<Column<'a>>,
+    /// The given name and the family name, in this order, as far as the table has them.
+    pub parts: Vec<Column<'a>>,
+    pub address: Option<Column<'a>>,
+}
+
+impl<'a> Columns<'a> {
+    /// # Errors
+    /// It is not clear which columns have the name, or which one has the addresses.
+    pub fn choose(header: &'a Header, rows: &'a [Row]) -> Result<Self, LineFault> {
+        let column = |(index, title)| Column { index, title, meaning: Meaning::of(title), rows };
+        let all = header.titles.iter().enumerate().map(column);
+        let mut all = all.filter(|column| column.cells().next().is_some()).collect_vec();
+        let address = address_column(&all)?;
+        all.retain(|it| it.has_names() && address.is_none_or(|address| address.index != it.index));
+        let unclear = || LineFault::UnclearName(labels(&all));
+        let columns = name_columns(&all, address).ok_or_else(unclear)?;
+        let has_name = columns.whole.is_some() || !columns.parts.is_empty();
+        if has_name || address.is_some() { Ok(columns) } else { Err(unclear()) }
+    }
+}
+
+/// Returns the first few labels of `columns`.
+fn labels(columns: &[Column]) -> Vec<String> {
+    const LABELS_MAX: usize = 6;
+    columns.iter().take(LABELS_MAX).map(|column| column.label()).collect()
+}
+
+fn address_column<'a>(all: &[Column<'a>]) -> Result<Option<Column<'a>>, LineFault> {
+    let candidates = all.iter().copied().filter(|column| column.has_addresses()).collect_vec();
+    if let Some(titled) = candidates.iter().find(|column| column.meaning == Meaning::Address) {
+        return Ok(Some(*titled));
+    }
+    if candidates.is_empty() {
+        // Each of its cells gets a warning.
+        return Ok(all.iter().copied().find(|column| column.meaning == Meaning::Address));
+    }
+    candidates
+        .iter()
+        .copied()
+        .at_most_one()
+        .map_err(|_| LineFault::UnclearAddress(labels(&candidates)))
+}
+
+/// Chooses among the `texts`, which are the columns that could be names. Returns `None` if that has
+/// several readings.
+fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option<Columns<'a>> {
+    let only = |meanings: &[Meaning]| {
+        texts.iter().copied().filter(|column| meanings.contains(&column.meaning)).at_most_one().ok()
+    };
+    let given = only(&[Meaning::GivenName])?;
+    let family = only(&[Meaning::FamilyName])?;
+    let parts = given.into_iter().chain(family).collect_vec();
+    let titled = match only(&[Meaning::FullName])? {
+        Some(full) => Some(full),
+        None if parts.len() == 2 => only(&[Meaning::WholeName, Meaning::Name])?,
+        None => only(&[Meaning::WholeName, Meaning::Name, Meaning::Role])?,
+    };
+    let chosen = |whole, parts| Some(Columns { whole, parts, address });
+    match (titled, &parts[..]) {
+        (Some(whole), _) if matches!(whole.meaning, Meaning::FullName | Meaning::WholeName) => {
+            chosen(Some(whole), parts)
+        }
+        (Some(name), []) if texts.iter().any(|other| is_rival(*other, name)) => None,
+        (Some(name), _) if parts.iter().all(|part| name.repeats(*part)) => {
+            chosen(Some(name), parts)
+        }
+        // "Name" beside only one part of a name is the other part.
+        (Some(name), &[part]) if name.meaning == Meaning::Name => {
+            chosen(None, if given.is_some() { vec![part, name] } else { vec![name, part] })
+        }
+        (Some(_), _) => None,
+        (None, [_, _]) => chosen(None, parts),
+        (None, [_]) if texts.len() == 1 => chosen(None, parts),
+        (None, [_, ..]) => None,
+        (None, []) => {
+            match texts.iter().filter(|column| !is_category(**column)).at_most_one().ok()? {
+                None => chosen(None, parts),
+                Some(text) if text.meaning == Meaning::LabelledName => chosen(Some(*text), parts),
+                // In any language, a list has the name before the address.
+                Some(text) if address?.index > text.index => chosen(Some(*text), parts),
+                Some(_) => None,
+            }
+        }
+    }
+}
+
+/// Returns true if `other` may be the recipient instead of `name`, or the rest of the name.
+fn is_rival(other: Column, name: Column) -> bool {
+    // A list with our own header `name,email` may have further columns.
+    let is_far = name.title.eq_ignore_ascii_case("name") && name.index.abs_diff(other.index) > 1;
+    let may_be_part = !is_far && name.mostly(|cell| !cell.contains(char::is_whitespace));
+    other.index != name.index && (other.meaning == Meaning::LabelledName || may_be_part)
+}
+
+/// Returns true if a column without a known title has a few values many times, as a status has.
+fn is_category(column: Column) -> bool {
+    const REPEATS_MIN: usize = 3;
+    let values = column.cells().unique().count();
+    column.meaning == Meaning::Unknown && column.cells().count() >= REPEATS_MIN * values
+}

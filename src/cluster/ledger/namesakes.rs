@@ -1,0 +1,93 @@
+//! Finds the recipients that share a name.
+//!
+//! The stored index has a hash of a recipient's whole text, so it cannot lead from `Tom` to
+//! `Tom <t@example.org>`. [`Namesakes`] derives that step from the records, and keeps it in memory.
+
+use std::collections::{BTreeMap, HashMap};
+
+use parking_lot::Mutex;
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::record::Recipient;
+
+use super::chain::ChainHead;
+use super::query::{Ledger, record_at};
+use crate::store::StoreError;
+
+/// The recipients with a mail address. The first query reads all records, and each later one only
+/// the new ones.
+#[derive(Default)]
+pub struct Namesakes(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The head after the last record that was read.
+    head: ChainHead,
+    /// By their folded name, and then by their whole folded text.
+    recipients: HashMap<String, BTreeMap<String, Recipient>>,
+}
+
+impl Namesakes {
+    /// Returns the recipients with a record that `request` [selects](Recipient::selects). Each has
+    /// its own entries in the stored index. Blocks on the disk.
+    pub fn find(&self, ledger: &Ledger, request: &Recipient) -> Result<Vec<Recipient>, StoreError> {
+        let mut state = self.0.lock();
+        state.catch_up(ledger)?;
+        let addressed = state.recipients.get(&request.person().name).into_iter().flatten();
+        let mut found: Vec<Recipient> = addressed.map(|(_, it)| it.clone()).collect();
+        drop(state);
+        if let Ok(plain) = request.name().parse() {
+            found.extend(recorded_spelling(ledger, &plain)?);
+        }
+        found.retain(|recipient| request.selects(recipient));
+        Ok(found)
+    }
+}
+
+impl State {
+    fn catch_up(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
+        let mut has_erasure = false;
+        ledger.read(|view, state| {
+            let head_at = |position| record_at(view, state.generation, position).map(|it| it.0);
+            let known = self.head.records;
+            // A node that joins a cluster gets another chain.
+            if known > state.head.records || known > 0 && head_at(known)? != self.head {
+                *self = Self::default();
+            }
+            for position in self.head.records + 1..=state.head.records {
+                let (head, record) = record_at(view, state.generation, position)?;
+                has_erasure |= record.erasure.is_some();
+                let recipient = record.mark.and_then(|mark| mark.recipient);
+                if let Some(recipient) = recipient.filter(|it| it.name() != it.as_str()) {
+                    let namesakes = self.recipients.entry(recipient.person().name).or_default();
+                    namesakes.insert(recipient.folded(), recipient);
+                }
+                self.head = head;
+            }
+            Ok(())
+        })?;
+        if has_erasure { self.drop_erased(ledger) } else { Ok(()) }
+    }
+
+    fn drop_erased(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
+        let mut kept = Self { head: self.head, ..Self::default() };
+        // After an error, the next query reads all records again.
+        for (name, namesakes) in std::mem::take(self).recipients {
+            for (text, recipient) in namesakes {
+                if recorded_spelling(ledger, &recipient)?.is_some() {
+                    kept.recipients.entry(name.clone()).or_default().insert(text, recipient);
+                }
+            }
+        }
+        *self = kept;
+        Ok(())
+    }
+}
+
+/// Returns the recipient of the newest record that the stored index has for `recipient`.
+fn recorded_spelling(
+    ledger: &Ledger,
+    recipient: &Recipient,
+) -> Result<Option<Recipient>, StoreError> {
+    let filter = RecordFilter { recipient: Some(recipient.clone()), ..RecordFilter::default() };
+    Ok(ledger.list(&filter, None, 1)?.pop().and_then(|record| record.mark?.recipient))
+}

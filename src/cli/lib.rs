@@ -164,6 +164,15 @@ fn with_path_parsers(command: clap::Command) -> clap::Command {
     command.mut_args(with_parser).mut_subcommands(with_path_parsers)
 }
 
+/// Makes `command` and its subcommands treat an empty environment variable as unset.
+fn without_empty_variables(command: clap::Command) -> clap::Command {
+    let without_variable = |arg: Arg| {
+        let value = arg.get_env().and_then(std::env::var_os);
+        if value.is_some_and(|value| value.is_empty()) { arg.env(None) } else { arg }
+    };
+    command.mut_args(without_variable).mut_subcommands(without_empty_variables)
+}
+
 fn parse_and_run() -> anyhow::Result<exit::Code> {
     let mut command = help::grouped(Cli::command()).version(version());
     let first_word = std::env::args_os().nth(1).unwrap_or_default();
@@ -173,7 +182,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     } else {
         command = command.args(global_flags());
     }
-    command = with_path_parsers(command);
+    command = without_empty_variables(with_path_parsers(command));
     let matches = match command.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         // A usage error, with exit code 2.

@@ -23,4 +23,5 @@ mod robust;
 mod sandbox;
 mod scripts;
 mod start;
+mod text_files;
 mod workspace;

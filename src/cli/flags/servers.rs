@@ -102,8 +102,7 @@ impl From<AuthArgs> for ServersArgs {
 impl AuthArgs {
     /// Combines the `configured` addresses with the token and CA from these flags.
     pub fn seeds(&self, configured: Option<Servers>) -> anyhow::Result<SeedServers> {
-        let ca = self.ca.as_deref().filter(|file| !file.as_os_str().is_empty());
-        let roots = ca.map(RootCerts::read).transpose().context("--ca")?;
+        let roots = self.ca.as_deref().map(RootCerts::read).transpose().context("--ca")?;
         let token = match &self.token_file {
             Some(token) => Some(token.clone()),
             None => token_from_variables()?,

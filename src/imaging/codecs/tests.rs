@@ -49,7 +49,6 @@ const RARE_TIFFS: &[(&[u8], FileFormat, bool, &[Loss])] = &[
     (include_bytes!("testdata/float.tif"), Tiff, false, &[Loss::Hdr]),
     (include_bytes!("testdata/signed.tif"), Tiff, false, &[]),
     (include_bytes!("testdata/wide.tif"), Tiff, false, &[]),
-    (include_bytes!("testdata/six_bits.tif"), Tiff, false, &[]),
 ];
 
 fn decode(file: &[u8]) -> Result<Image, ImageError> {
@@ -223,6 +222,12 @@ fn wide_tiff_samples_that_end_at_255_are_not_black_or_white() {
     for file in [testdata!("float_255.tif"), testdata!("signed_255.tif")] {
         assert_eq!(centre(&decode(file).unwrap(), 3), [220]);
     }
+}
+
+#[test]
+fn tiff_samples_may_straddle_bytes() {
+    // ImageMagick reads the same colour from this file.
+    assert_eq!(centre(&decode(testdata!("six_bits.tif")).unwrap(), 0), [199, 32, 32]);
 }
 
 #[test]

@@ -35,17 +35,19 @@ const TEXT_TAGS: [u16; 3] = [270, 315, 33432];
 const COMPRESSION_JPEG: u64 = 7;
 const COMPRESSION_ZSTD: u64 = 50000;
 const COMPRESSION_WEBP: u64 = 50001;
-/// The usual kinds of compression that the `tiff` crate cannot decode.
-const UNSUPPORTED_COMPRESSIONS: [(u64, &str); 8] = [
+/// The usual kinds of compression that the `tiff` crate cannot decode, but libtiff can.
+const CONVERTIBLE_COMPRESSIONS: [(u64, &str); 6] = [
     (2, "CCITT RLE"),
     (3, "CCITT Group 3"),
     (6, "old-style JPEG"),
     (34661, "JBIG"),
-    (34712, "JPEG 2000"),
     (34887, "LERC"),
     (34925, "LZMA"),
-    (50002, "JPEG XL"),
 ];
+/// Those for which we know no converter.
+const RARE_COMPRESSIONS: [(u64, &str); 3] =
+    [(34712, "JPEG 2000"), (34933, "PNG"), (50002, "JPEG XL")];
+const CONVERT_SECOND_IMAGE: &str = "convert 'FILE[1]' -auto-orient out.png";
 /// The photometric interpretations of sensor data: colour filter array and linear RAW.
 const PHOTOMETRIC_RAW: [u16; 2] = [32803, 34892];
 /// The most directories that are searched for pages. A chain of directories may be a loop.
@@ -202,13 +204,17 @@ impl<'a> Page<'a> {
             return Err(ImageError::Unsupported {
                 format: FORMAT.to_string(),
                 cause: "its first image is a thumbnail".to_owned(),
-                command: FORMAT.command().replace("[0]", "[1]"),
+                command: CONVERT_SECOND_IMAGE.to_owned(),
             });
         }
         let compression = page.number(Tag::Compression);
-        let mut known = UNSUPPORTED_COMPRESSIONS.into_iter();
-        if let Some((_, name)) = known.find(|(code, _)| Some(*code) == compression) {
+        let is_used = |(code, _): &(u64, &str)| Some(*code) == compression;
+        if let Some((_, name)) = CONVERTIBLE_COMPRESSIONS.into_iter().find(is_used) {
             return Err(unsupported(format!("{name} compression")));
+        }
+        if let Some((_, name)) = RARE_COMPRESSIONS.into_iter().find(is_used) {
+            let cause = format!("a TIFF with {name} compression; export it with another one");
+            return Err(ImageError::NotAnImage { cause });
         }
         page.shape.raster_bytes()?;
         page.read_sample_format(photometric)?;
@@ -394,19 +400,20 @@ impl<'a> Page<'a> {
         (width * self.chunk_samples() * self.sample.bits).div_ceil(8)
     }
 
-    /// Returns a bound for the window of the first chunk (RFC 8878, section 3.1.1.1.2), and for
-    /// the buffers beside it.
+    /// Returns a bound for the largest window of a chunk (RFC 8878, section 3.1.1.1.2), and for the
+    /// buffers beside it.
     fn zstd_window_bytes(&mut self, file: &[u8]) -> u64 {
         const SINGLE_SEGMENT: u8 = 0x20;
         const BUFFER_BYTES: u64 = 1 << 20;
-        let first = self.coded_chunks(file).and_then(|chunks| chunks.first().copied());
-        let window = match first {
-            Some(&[_, _, _, _, flags, size, ..]) if flags & SINGLE_SEGMENT == 0 => {
+        let content_bytes = self.chunk_bytes().unwrap_or_default() as u64;
+        let window = |chunk: &[u8]| match *chunk {
+            [_, _, _, _, flags, size, ..] if flags & SINGLE_SEGMENT == 0 => {
                 (8 + u64::from(size & 7)) << (7 + (size >> 3))
             }
-            _ => self.chunk_bytes().unwrap_or_default() as u64,
+            _ => content_bytes,
         };
-        window + BUFFER_BYTES
+        let chunks = self.coded_chunks(file).unwrap_or_default();
+        chunks.into_iter().map(window).max().unwrap_or(0) + BUFFER_BYTES
     }
 
     /// Returns the coded chunks, or `None` if the file is truncated.
@@ -466,25 +473,34 @@ impl<'a> Page<'a> {
     fn read_samples(&mut self) -> Result<Vec<u8>, ImageError> {
         let colours = if self.model == Model::Cmyk { 4 } else { self.shape.colours };
         let canvas = Shape { colours, ..self.shape };
-        let levels = if self.sample.is_full_range() { None } else { Some(self.measure_levels()?) };
+        let levels = if self.sample.is_full_range() { Vec::new() } else { self.measure_levels()? };
         let mut raster = vec![0; canvas.raster_bytes()?];
         self.for_each_row(|page, row| {
             let start = row.y * canvas.row_bytes() + row.left * canvas.pixel_bytes();
             let pixels = &mut raster[start..][..row.width * canvas.pixel_bytes()];
-            page.unpack_row(&row, levels, pixels, canvas);
+            page.unpack_row(&row, &levels, pixels, canvas);
         })?;
         Ok(raster)
     }
 
-    /// Decodes the image once, to find the values of black and white.
-    fn measure_levels(&mut self) -> Result<Levels, ImageError> {
-        let mut statistics = Statistics::default();
+    /// Decodes the image once, to find the levels of each sample of a pixel. The colours share theirs.
+    fn measure_levels(&mut self) -> Result<Vec<Levels>, ImageError> {
+        let mut colours = Statistics::new(self.sample);
+        let mut alpha = Statistics::new(self.sample);
         self.for_each_row(|page, row| {
-            for index in 0..row.width * page.chunk_samples() {
-                statistics.add(page.sample.value(page.sample.code(row.stored, index)));
+            let count = page.chunk_samples();
+            for index in 0..row.width * count {
+                let code = page.sample.code(row.stored, index);
+                let left = page.sample.code(row.stored, index.checked_sub(count).unwrap_or(index));
+                match row.plane + index % count {
+                    sample if sample < page.model.samples() => colours.add(code, left),
+                    sample if page.alpha_index == Some(sample) => alpha.add(code, left),
+                    _ => {}
+                }
             }
         })?;
-        Ok(statistics.levels(self.sample))
+        let statistics = |sample| if self.alpha_index == Some(sample) { &alpha } else { &colours };
+        Ok((0..self.samples).map(|sample| statistics(sample).levels()).collect())
     }
 
     /// Decompresses all chunks, and calls `visit` with each of their rows within the image.
@@ -513,17 +529,19 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    /// Copies one row of a chunk into its `pixels` of the raster.
-    fn unpack_row(&self, row: &ChunkRow, levels: Option<Levels>, pixels: &mut [u8], canvas: Shape) {
+    /// Copies one row of a chunk into its `pixels` of the raster. Samples of a full range have no
+    /// `levels`.
+    fn unpack_row(&self, row: &ChunkRow, levels: &[Levels], pixels: &mut [u8], canvas: Shape) {
         let count = self.chunk_samples();
         let code_max = u64::MAX >> (64 - self.sample.bits);
         // A fixed-point factor with 16 bits after the point, which maps the highest code to 65535.
         let factor = (u64::from(u16::MAX) << 16).div_ceil(code_max);
-        let to_16_bits = |code: u64| match levels {
-            Some(levels) => levels.scale(self.sample.value(code)),
-            None => ((code * factor) >> 16) as u16,
-        };
         for offset in 0..count {
+            let levels = levels.get(row.plane + offset);
+            let to_16_bits = |code: u64| match levels {
+                Some(levels) => levels.scale(code),
+                None => ((code * factor) >> 16) as u16,
+            };
             let is_alpha = self.alpha_index == Some(row.plane + offset);
             let channel = match row.plane + offset {
                 _ if is_alpha => usize::from(canvas.colours),

@@ -4,6 +4,10 @@
 const WHITE_LEVELS: [f64; 2] = [255.0, 65535.0];
 /// Floating-point samples with a higher mean are not meant to lie between 0 and 1.
 const UNIT_MEAN_MAX: f64 = 2.0;
+/// Negative samples up to this share of the highest one are noise below black.
+const UNDERSHOOT_MAX: f64 = 0.125;
+/// A gradient is gentle if it needs more pixels than this for half of all codes.
+const GENTLE_STEPS: u64 = 8;
 
 /// How a sample is stored (TIFF 6.0, section 19).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +58,7 @@ impl SampleType {
     }
 
     /// Returns the number that `code` stands for.
-    pub fn value(self, code: u64) -> f64 {
+    fn value(self, code: u64) -> f64 {
         let unused_bits = 64 - self.bits;
         match (self.kind, self.bits) {
             (NumberKind::Unsigned, _) => code as f64,
@@ -67,53 +71,93 @@ impl SampleType {
 }
 
 /// The statistics of an image's finite samples.
-#[derive(Default)]
 pub(super) struct Statistics {
-    has_negative: bool,
+    sample: SampleType,
+    min: f64,
     max: f64,
     sum: f64,
     count: u64,
+    /// How often a gentle gradient passes zero, as in an image with signed samples.
+    zero_crossings: u64,
+    /// How often one passes from the highest value to the lowest, as unsigned codes would.
+    wraps: u64,
 }
 
 impl Statistics {
-    pub fn add(&mut self, value: f64) {
+    pub fn new(sample: SampleType) -> Self {
+        Self { sample, min: 0.0, max: 0.0, sum: 0.0, count: 0, zero_crossings: 0, wraps: 0 }
+    }
+
+    /// Adds a sample. `left` is the code of the same sample in the pixel before it.
+    pub fn add(&mut self, code: u64, left: u64) {
+        let value = self.sample.value(code);
         if value.is_finite() {
-            self.has_negative |= value < 0.0;
+            self.min = self.min.min(value);
             self.max = self.max.max(value);
             self.sum += value;
             self.count += 1;
         }
+        let sign_bit = 1 << (self.sample.bits - 1);
+        if (code ^ left) & sign_bit != 0 {
+            let is_gentle = |step: u64| step < sign_bit / GENTLE_STEPS;
+            self.wraps += u64::from(is_gentle(code.abs_diff(left)));
+            self.zero_crossings +=
+                u64::from(is_gentle((code ^ sign_bit).abs_diff(left ^ sign_bit)));
+        }
     }
 
-    /// Returns the levels that the samples suggest. The type does not tell: ImageMagick uses its
-    /// whole range, and Pillow stores the values 0 to 255 in it.
-    pub fn levels(&self, sample: SampleType) -> Levels {
+    /// Returns the levels that the samples suggest. The type does not tell: Pillow stores the values
+    /// 0 to 255 in it, and ImageMagick 6 uses its whole range, and calls unsigned codes signed.
+    pub fn levels(&self) -> Levels {
+        let sample = self.sample;
         let codes = (sample.bits as f64).exp2();
         let usual = WHITE_LEVELS.into_iter().find(|white| self.max <= *white);
         let at_most = |highest: f64| usual.map_or(highest, |usual| usual.min(highest));
         let white = match sample.kind {
-            NumberKind::Signed if self.has_negative => {
-                return Levels { black: -codes / 2.0, white: codes / 2.0 - 1.0 };
+            NumberKind::Signed if self.min < 0.0 && self.zero_crossings <= self.wraps => {
+                let sample = SampleType { kind: NumberKind::Unsigned, ..sample };
+                return Levels { sample, black: 0.0, white: codes - 1.0 };
+            }
+            NumberKind::Signed if self.min < -UNDERSHOOT_MAX * self.max => {
+                return Levels { sample, black: -codes / 2.0, white: codes / 2.0 - 1.0 };
             }
             NumberKind::Signed => at_most(codes / 2.0 - 1.0),
             NumberKind::Unsigned => at_most(codes - 1.0),
             NumberKind::Float if self.sum <= UNIT_MEAN_MAX * self.count as f64 => 1.0,
             NumberKind::Float => usual.unwrap_or(self.max),
         };
-        Levels { black: 0.0, white }
+        Levels { sample, black: 0.0, white }
     }
 }
 
-/// The values of black and of white.
+/// How codes are read, and the values of black and of white.
 #[derive(Clone, Copy)]
 pub(super) struct Levels {
+    sample: SampleType,
     black: f64,
     white: f64,
 }
 
 impl Levels {
-    /// Returns `value` on a scale from 0 to 65535, and clamps it.
-    pub fn scale(self, value: f64) -> u16 {
-        ((value - self.black) / (self.white - self.black) * 65535.0).round() as u16
+    /// Returns the value of `code` on a scale from 0 to 65535, and clamps it.
+    pub fn scale(self, code: u64) -> u16 {
+        let share = (self.sample.value(code) - self.black) / (self.white - self.black);
+        (share * 65535.0).round() as u16
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signed_ramp_runs_from_black_to_white_however_it_is_stored() {
+        let sample = SampleType::new(2, 16).unwrap();
+        for to_code in [|level: u64| level * 257, |level| (level * 257) ^ 0x8000, |level| level] {
+            let mut statistics = Statistics::new(sample);
+            (1..=255).for_each(|level| statistics.add(to_code(level), to_code(level - 1)));
+            let scaled = [0, 100, 255].map(|level| statistics.levels().scale(to_code(level)));
+            assert_eq!(scaled, [0, 25700, 65535]);
+        }
     }
 }

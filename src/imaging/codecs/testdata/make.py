@@ -42,6 +42,10 @@ image.convert("CMYK").save("cmyk.tif", compression="tiff_adobe_deflate")
 image.resize((2, 2)).save("raw.tif", tiffinfo={50706: struct.pack("4B", 1, 4, 0, 0)})
 image.convert("L").convert("F").save("float_255.tif", compression="tiff_adobe_deflate")
 image.convert("L").convert("I").save("signed_255.tif", compression="tiff_adobe_deflate")
+profiles = [ImageCms.createProfile(space) for space in ["sRGB", "LAB"]]
+lab = ImageCms.profileToProfile(image, *profiles, outputMode="LAB")
+lab.info.clear()
+lab.save("lab.tif", compression="tiff_adobe_deflate")
 image.convert("1").save("group3.tif", compression="group3")
 
 with tempfile.TemporaryDirectory() as work:
@@ -72,7 +76,6 @@ with tempfile.TemporaryDirectory() as work:
         tiff() { name=$1; shift; convert $W/i.png -type truecolor -compress zip "$@" $name.tif; }
         tiff zstd -compress zstd
         tiff webp -compress webp -define webp:lossless=true -quality 100
-        convert $W/i.png -colorspace Lab -depth 8 -compress zip lab.tif
         tiff half -define quantum:format=floating-point -depth 16
         tiff float -define quantum:format=floating-point -depth 32
         tiff signed -define quantum:format=signed -depth 16

@@ -370,6 +370,18 @@ impl<'a> ImageFile<'a> {
         Ok(pixel_digest::combine(shape, orientation, samples))
     }
 
+    /// Gives a JPEG the orientation with which it has the pixel digest `recorded`, if there is one.
+    /// A stored record may have taken its orientation from another EXIF segment.
+    pub fn oriented_as(mut self, recorded: Digest) -> Self {
+        if self.format == FileFormat::Jpeg
+            && let Some(samples) = pixel_digest::coded_samples(self.format, self.file, &self.header)
+        {
+            let fits = |tag: &u8| pixel_digest::combine(self.shape(), *tag, samples) == recorded;
+            self.header.orientation = (1..=8).find(fits).unwrap_or(self.header.orientation);
+        }
+        self
+    }
+
     /// Returns the format, as recognised by content.
     pub fn format(&self) -> FileFormat {
         self.format

@@ -238,6 +238,9 @@ fn first_of_two_exif_segments_turns_a_jpeg() {
     let (start, rest) = testdata!("separate_scans.jpg").split_at(2);
     let file = [start, turned, empty, rest].concat();
     assert_eq!(ImageFile::open(&file).unwrap().orientation(), Orientation::Rotate90);
+    let recorded = pixel_digest(testdata!("separate_scans.jpg"));
+    let as_recorded = ImageFile::open(&file).unwrap().oriented_as(recorded);
+    assert_eq!(as_recorded.orientation(), Orientation::NoTransforms);
 }
 
 #[test]

@@ -86,6 +86,13 @@ impl LedgerCopies {
         Ok(files)
     }
 
+    /// Returns the pixel digest in the newest record of a copy of the file with this SHA-256.
+    pub fn recorded_pixel_digest(&self, sha256: Digest) -> Result<Option<Digest>, StoreError> {
+        let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
+        let records = self.ledger.list(&filter, None, RECORDS_PAGE)?;
+        Ok(records.iter().filter(|it| it.cover_sha256 == sha256).find_map(Record::pixel_digest))
+    }
+
     /// Returns true if the ledger has at least one copy.
     pub fn has_copies(&self) -> bool {
         self.images.watermark_ids().next().is_some()

@@ -43,17 +43,23 @@ struct KnownOriginal {
     upload: Arc<InspectedImage>,
     /// The SHA-256 that the file had then.
     marked_as: Digest,
+    /// The pixel digest in the records of that file, unless it is the upload's.
+    other_pixel_digest: Option<Digest>,
 }
 
 impl KnownOriginal {
     fn open(&self) -> Result<Original, ImageError> {
-        Original::from_file(self.upload.file.open()?, self.marked_as)
+        let mut file = self.upload.file.open()?;
+        if let Some(recorded) = self.other_pixel_digest {
+            file = file.oriented_as(recorded);
+        }
+        Original::from_file(file, self.marked_as)
     }
 
     /// Includes the upload's own digest, so that no file can take the place of another in the
     /// cache.
     fn cache_key(&self) -> Digest {
-        if self.upload.sha256 == self.marked_as {
+        if self.upload.sha256 == self.marked_as && self.other_pixel_digest.is_none() {
             self.marked_as
         } else {
             Digest::sha256_parts([self.upload.sha256.0, self.marked_as.0])
@@ -249,7 +255,10 @@ impl Lookup {
                         unknown.push(ServiceError::UnknownOriginal { sha256: upload.sha256 });
                     }
                     for marked_as in marked {
-                        originals.push(KnownOriginal { upload: Arc::clone(&upload), marked_as });
+                        let recorded = index.recorded_pixel_digest(marked_as)?;
+                        let other_pixel_digest = recorded.filter(|it| *it != pixel_digest);
+                        let upload = Arc::clone(&upload);
+                        originals.push(KnownOriginal { upload, marked_as, other_pixel_digest });
                     }
                 }
                 Err(error) => {

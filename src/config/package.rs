@@ -11,10 +11,13 @@ use itertools::Itertools as _;
 use stegcluster_api::advice::{NodeRef, PACKAGE_CONFIG, PACKAGE_HOME, Runner};
 use stegcluster_api::ident::NodeName;
 
+use stegcluster_platform::text_file;
+
 use crate::layer::Layer;
 use crate::nodes::{Machine, NodeList};
 use crate::stored::{members_at, with_id};
 use crate::user_dirs::{UserDirs, entries};
+use crate::yaml::FILE_BYTES_MAX;
 
 /// `systemctl enable` puts a link to each unit here.
 const ENABLED_UNITS_DIR: &str = "/etc/systemd/system/multi-user.target.wants";
@@ -86,7 +89,7 @@ fn may_hide_dirs(dir: &Path) -> bool {
 /// Returns the data directory that a file `NAME.env` in `dir` gives to its service.
 fn data_dir_variable(dir: &Path) -> Option<PathBuf> {
     let files = entries(dir).filter(|file| file.extension().is_some_and(|it| it == "env"));
-    files.filter_map(|file| fs::read_to_string(file).ok()).find_map(|text| {
+    files.filter_map(|file| text_file::read_path(&file, FILE_BYTES_MAX).ok()).find_map(|text| {
         text.lines().find_map(|line| line.strip_prefix("STEGCLUSTER_DATA_DIR=")).map(PathBuf::from)
     })
 }

@@ -11,11 +11,13 @@ use serde::de::{
 use serde_yaml::Value;
 
 /// The largest configuration file.
-pub(super) const FILE_BYTES_MAX: u64 = 256 * 1024;
+pub(super) const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// The most keys and values, of which an alias counts as all those that it repeats.
 const VALUES_MAX: usize = 2000;
 /// A long text counts as one more value for each so many bytes.
 const BYTES_PER_VALUE: usize = 256;
+/// The counter cannot see how long a number is.
+const NUMBER_BYTES_MAX: usize = BYTES_PER_VALUE;
 
 /// Why a text gives no settings.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +27,8 @@ pub(super) enum YamlError {
          repeat; remove all that are no settings of a node"
     )]
     TooManyValues,
+    #[error("the file has more than {VALUES_MAX} opening brackets; remove those in its comments")]
+    TooManyBrackets,
     #[error(transparent)]
     Invalid(#[from] serde_yaml::Error),
 }
@@ -34,7 +38,7 @@ pub(super) enum YamlError {
 pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
     // The scanner takes quadratic time in the number of open brackets, before any value is counted.
     if text.matches(['[', '{']).count() > VALUES_MAX {
-        return Err(YamlError::TooManyValues);
+        return Err(YamlError::TooManyBrackets);
     }
     let document = || serde_yaml::Deserializer::from_str(text);
     let count = Cell::new(0);
@@ -118,6 +122,9 @@ impl<'de> DeserializeSeed<'de> for Respelling<'_> {
             other => return IgnoredAny::deserialize(deserializer).map(|_| other.clone()),
         };
         let written = String::deserialize(deserializer)?;
+        if written.len() > NUMBER_BYTES_MAX {
+            return Err(D::Error::custom(format!("a number has over {NUMBER_BYTES_MAX} digits")));
+        }
         Ok(if written == printed { self.0.clone() } else { Value::String(written) })
     }
 }
@@ -157,9 +164,11 @@ mod tests {
             aliases(format!("[{}]", "x,".repeat(900))),
             aliases("x".repeat(100_000)),
             aliases(format!("!tag [{}]", "x,".repeat(900))),
-            "[".repeat(100_000),
         ] {
             assert!(matches!(parse(&text), Err(YamlError::TooManyValues)), "{}", &text[..20]);
         }
+        assert!(matches!(parse(&"[".repeat(60_000)), Err(YamlError::TooManyBrackets)));
+        let error = parse(&format!("a: 0.{}", "1".repeat(60_000))).unwrap_err();
+        assert!(error.to_string().contains("digits"), "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the text files that people edit: lists, settings, tokens, certificates and manifests.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -19,9 +20,16 @@ pub fn read(source: impl Read, bytes_max: u64) -> io::Result<Zeroizing<String>> 
     source.take(bytes_max + 1).read_to_end(&mut bytes)?;
     check_size(bytes.len() as u64, bytes_max)?;
     let (decoded, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
-    let decoded = Zeroizing::new(decoded.into_owned());
+    let transcoded;
+    let decoded = match decoded {
+        Cow::Borrowed(text) => text,
+        Cow::Owned(text) => {
+            transcoded = Zeroizing::new(text);
+            transcoded.as_str()
+        }
+    };
     let mut text = Zeroizing::new(String::with_capacity(decoded.len()));
-    for (number, line) in (1_u64..).zip(lines(&decoded)) {
+    for (number, line) in (1_u64..).zip(lines(decoded)) {
         if line.contains('\0') || is_malformed && line.contains(char::REPLACEMENT_CHARACTER) {
             let cause = format!(
                 "line {number} is not UTF-8 text; save the file with the encoding UTF-8, which a \

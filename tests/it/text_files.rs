@@ -9,7 +9,7 @@ fn endless_file_is_refused_with_its_limit() {
     for (command, limit) in [
         ("mark cover.png --for-file /dev/zero", "1048576"),
         ("mark cover.png --for-file - </dev/zero", "1048576"),
-        ("serve --print-config --config /dev/zero", "262144"),
+        ("serve --print-config --config /dev/zero", "65536"),
         ("status --token-file /dev/zero", "1048576"),
         ("status --ca /dev/zero", "262144"),
     ] {

@@ -42,6 +42,7 @@ use security::NodeCredentials;
 use status::StatusPublisher;
 use stegcluster_api::advice::Step;
 use stegcluster_api::limits;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
@@ -277,6 +278,12 @@ fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
         return Ok(Bytes::from_static(stegcluster_stego::default_cover()));
     };
     let invalid = |cause: String| ServeError::Cover { file: file.clone(), cause };
+    let metadata = file.metadata().map_err(|error| invalid(error.to_string()))?;
+    if !metadata.is_file() || metadata.len() > FILES_BYTES_MAX {
+        return Err(invalid(format!(
+            "it must be a regular file of at most {FILES_BYTES_MAX} bytes"
+        )));
+    }
     let cover = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
     stegcluster_stego::capacity(&cover, None, None, false)
         .map_err(|error| invalid(error.to_string()))?;

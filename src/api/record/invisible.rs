@@ -13,12 +13,11 @@ pub fn is_joiner(c: char) -> bool {
 /// Returns true if a joiner after `before` can belong to the spelling. After a Latin, Greek or
 /// Cyrillic letter, it would only let one name imitate another.
 fn takes_joiner(before: &str) -> bool {
-    /// Hebrew is the first script after those.
-    const FIRST_JOINING_CHAR: char = '\u{590}';
     /// An emoji may have a variation selector and a joiner.
     const JOINERS_MAX: usize = 2;
     let base = before.chars().rev().take(JOINERS_MAX).find(|c| !is_joiner(*c));
-    base.is_some_and(|c| c >= FIRST_JOINING_CHAR && !c.is_whitespace() && !is_invisible(c))
+    let is_european = |c: char| matches!(u32::from(c), ..0x590 | 0x1E00..=0x1FFF);
+    base.is_some_and(|c| !is_european(c) && !c.is_whitespace() && !is_invisible(c))
 }
 
 /// Iterates over the characters of `text`, each with true if it must not be shown as it is.

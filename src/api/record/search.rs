@@ -68,6 +68,11 @@ impl NameSearch {
         self.find(text).max(unescaped.unwrap_or(Occurrence::Absent))
     }
 
+    /// Returns true if `text` has the whole mail address.
+    pub fn finds_address_in(&self, text: &str) -> bool {
+        is_certain(&self.address, &letters(text))
+    }
+
     /// Returns true if `other` has the name as whole words, whatever its accents, separators and
     /// word order. `Anna Berg` resembles `Berg, Anna (Reuters)`, but not `Anna Bergmann`. The
     /// same mail address is enough too.
@@ -76,7 +81,7 @@ impl NameSearch {
             positions(name, other).any(|at| is_whole(name, other, at))
         };
         let spellings = plain_spellings(&letters(other.name()));
-        is_certain(&self.address, &letters(other.as_str()))
+        self.finds_address_in(other.as_str())
             || spellings.iter().any(|other| self.variants.iter().any(|name| has_name(name, other)))
     }
 

@@ -82,7 +82,11 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     };
     match &paths {
         Ok(paths) => output::print(&render_paths(paths)),
-        Err(error) => output::error(&format!("the list of originals may have the name: {error:#}")),
+        Err(error) => output::error(&format!(
+            "the list of originals may have the name: {error:#}; fix that, and repeat this command \
+             with --for {}",
+            shell_word(erased.as_str())
+        )),
     }
     for (node, reason) in &response.unconfirmed {
         output::error(&format!("{node} may still have the name: it {reason}"));
@@ -99,8 +103,9 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     }
     if !response.similar.is_empty() {
         output::error(&format!(
-            "a title or recipient may spell the name differently, and was kept: {}; look at each \
-             with `stegcluster records get ID`, and repeat this command with its spelling",
+            "a similar title or recipient was kept: {}; look at each with `stegcluster records get \
+             ID`. If it is the same person, repeat this command with that spelling. A recipient \
+             without an address is 'Name <>'",
             response.similar.iter().join(", ")
         ));
     }

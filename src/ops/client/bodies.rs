@@ -5,6 +5,7 @@ use stegcluster_api::codec::{Consistency, IDEMPOTENCY_KEY, TEST_RUN};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
+use stegcluster_api::record::Recipient;
 use stegcluster_platform::clock;
 
 use super::EmbedRequest;
@@ -62,7 +63,7 @@ pub(super) fn page(
     }
     let path = format!("/api/v1/records?limit={limit}&consistency={consistency}")
         + &parameter("after", after)
-        + &parameter("for", filter.recipient.as_ref())
+        + &parameter("for", filter.recipient.as_ref().map(Recipient::stored))
         + &parameter("image", filter.image)
         + &parameter("since", filter.since);
     RawRequest::get(path)

@@ -9,7 +9,9 @@ use stegcluster_api::erasure::ForgetResponse;
 use stegcluster_api::file_name::decode_encoded_word;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
-use stegcluster_api::record::{Erasure, NameSearch, Occurrence, Person, Recipient, Record};
+use stegcluster_api::record::{
+    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Watermark,
+};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
@@ -71,108 +73,131 @@ impl Service {
             let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
             return Ok(ForgetResponse { namesakes: namesakes.collect(), ..Default::default() });
         }
-        let found = ForgetResponse { erased: people.pop(), ..Default::default() };
-        let name = found.erased.clone().unwrap_or(name);
-        let mut scan = NameScan { ledger, name, after: None, found };
-        loop {
-            let next;
-            (next, scan) = self.blocking(move || (scan.next_erasure(), scan)).await;
-            let erasure = next?;
-            if erasure == Erasure::default() {
-                return Ok(scan.found);
-            }
-            scan.found.recipients += erasure.recipients.len() as u64;
-            scan.found.titles += erasure.titles.len() as u64;
+        let erased = people.pop();
+        let scan = NameScan::new(erased.clone().unwrap_or(name));
+        let Matches { all, ids_with_name, similar } =
+            self.blocking(move || scan.run(&ledger)).await?;
+        // The last erasure has a recipient. Until it is stored, a retry still finds the address.
+        for erasure in batches(&all).rev() {
             let blank =
                 Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
             let record =
                 Record { method: Method::Erasure, erasure: Some(erasure), by: by.clone(), ..blank };
             self.submit(record).await?;
         }
+        let [recipients, titles] = [all.recipients, all.titles].map(|ids| ids.len() as u64);
+        Ok(ForgetResponse {
+            erased,
+            recipients,
+            titles,
+            ids_with_name,
+            similar,
+            ..Default::default()
+        })
     }
 }
 
-/// Searches all records for a name. No index covers the words of titles.
+/// Splits `all` into erasures that each fit into one record.
+fn batches(all: &Erasure) -> impl DoubleEndedIterator<Item = Erasure> {
+    let [recipients, titles] =
+        [&all.recipients, &all.titles].map(|ids| ids.chunks(Erasure::IDS_MAX));
+    recipients.zip_longest(titles).map(|pair| {
+        let (recipients, titles) = pair.or(&[], &[]);
+        Erasure { recipients: recipients.to_vec(), titles: titles.to_vec() }
+    })
+}
+
+/// Searches all records for a recipient. No index covers the words of titles.
 struct NameScan {
-    ledger: Ledger,
     name: Recipient,
-    /// The last record that was searched.
-    after: Option<RecordId>,
-    found: ForgetResponse,
+    person: Person,
+    search: NameSearch,
+}
+
+/// What a [`NameScan`] has found.
+#[derive(Default)]
+struct Matches {
+    /// The fields to erase, which may be more than one record can list.
+    all: Erasure,
+    ids_with_name: Vec<RecordId>,
+    similar: Vec<RecordId>,
 }
 
 impl NameScan {
-    /// Returns the next matches, as many as one record can list. Empty at the end.
-    fn next_erasure(&mut self) -> Result<Erasure, StoreError> {
-        let person = self.name.person();
-        let search = NameSearch::new(&self.name);
-        let mut erasure = Erasure::default();
-        // Start with a small page, because the rest of the last page is read again.
-        let mut limit = Erasure::IDS_MAX;
+    fn new(name: Recipient) -> Self {
+        Self { person: name.person(), search: NameSearch::new(&name), name }
+    }
+
+    fn run(&self, ledger: &Ledger) -> Result<Matches, StoreError> {
+        let mut matches = Matches::default();
+        let mut after = None;
         loop {
-            let (page, _) = self.ledger.page(self.after.as_ref(), limit)?;
-            if page.is_empty() {
-                return Ok(erasure);
-            }
-            limit = (limit * 2).min(RECORDS_PAGE_MAX);
+            let (page, _) = ledger.page(after.as_ref(), RECORDS_PAGE_MAX)?;
+            let Some(last) = page.last() else { return Ok(matches) };
+            after = Some(last.id.clone());
             for Record { id, mark, .. } in page {
-                self.after = Some(id.clone());
-                let Some(mark) = mark else { continue };
-                let is_recipient = mark.recipient.as_ref().map(|it| it.person() == person);
-                if is_recipient == Some(true) {
-                    erasure.recipients.push(mark.id);
-                }
-                let in_title = mark.title.map_or(Occurrence::Absent, |title| {
-                    self.find_in_title(&search, title.as_str(), is_recipient == Some(true))
-                });
-                if in_title == Occurrence::Certain {
-                    erasure.titles.push(mark.id);
-                }
-                let is_similar = in_title == Occurrence::Possible
-                    || is_recipient == Some(false)
-                        && mark
-                            .recipient
-                            .is_some_and(|other| may_be_same(&person, &search, &other));
-                if is_similar && self.found.similar.len() < IDS_REPORTED_MAX {
-                    self.found.similar.push(id.clone());
-                }
-                // Include records that were erased before, so that a rerun reports them too.
-                if is_recipient != Some(false)
-                    && self.found.ids_with_name.len() < IDS_REPORTED_MAX
-                    && self.name.occurs_in(id.as_str())
-                {
-                    self.found.ids_with_name.push(id);
-                }
-                if erasure.recipients.len().max(erasure.titles.len()) == Erasure::IDS_MAX {
-                    return Ok(erasure);
+                if let Some(mark) = mark {
+                    self.examine(id, &mark, &mut matches);
                 }
             }
         }
     }
 
-    /// Searches a title, which may be encoded as in a URL or a mail header. If the copy `is_own`,
-    /// that is, made for this recipient, a possible occurrence or a part of the name is enough.
-    fn find_in_title(&self, search: &NameSearch, title: &str, is_own: bool) -> Occurrence {
+    fn examine(&self, id: RecordId, mark: &Watermark, matches: &mut Matches) {
+        let owner = mark.recipient.as_ref().map(Recipient::person);
+        let is_own = owner.as_ref() == Some(&self.person);
+        if is_own {
+            matches.all.recipients.push(mark.id);
+        }
+        let title = mark.title.as_ref();
+        let in_title =
+            title.map_or(Occurrence::Absent, |it| self.find_in_title(it.as_str(), owner.as_ref()));
+        if in_title == Occurrence::Certain {
+            matches.all.titles.push(mark.id);
+        }
+        let is_similar = in_title == Occurrence::Possible
+            || !is_own && mark.recipient.as_ref().is_some_and(|other| self.may_be_same(other));
+        if is_similar && matches.similar.len() < IDS_REPORTED_MAX {
+            matches.similar.push(id.clone());
+        }
+        // Include records that were erased before, so that a rerun reports them too.
+        if (is_own || owner.is_none())
+            && matches.ids_with_name.len() < IDS_REPORTED_MAX
+            && self.name.occurs_in(id.as_str())
+        {
+            matches.ids_with_name.push(id);
+        }
+    }
+
+    /// Searches the title of a copy for `owner`. It may be encoded as in a URL or a mail header. In
+    /// the recipient's own copy, a possible occurrence or a part of the name is enough. In a
+    /// namesake's copy, the name is the namesake's, so only the address counts.
+    fn find_in_title(&self, title: &str, owner: Option<&Person>) -> Occurrence {
         let decoded = match decode_encoded_word(title) {
             Some(decoded) => decoded.into(),
             None => percent_decode_str(title).decode_utf8_lossy(),
         };
-        let mut found = search.find_in(title);
+        let is_own = owner == Some(&self.person);
+        if !is_own && owner.is_some_and(|owner| owner.name == self.person.name) {
+            let has_address = self.search.finds_address_in(&decoded);
+            return if has_address { Occurrence::Certain } else { Occurrence::Absent };
+        }
+        let mut found = self.search.find_in(title);
         if decoded != title {
-            found = found.max(search.find_in(&decoded));
+            found = found.max(self.search.find_in(&decoded));
         }
         if is_own && (found == Occurrence::Possible || self.name.partly_occurs_in(&decoded)) {
             return Occurrence::Certain;
         }
         found
     }
-}
 
-/// Returns true if `other` may be another spelling of `person`, whom `search` finds. Two different
-/// addresses are two people.
-fn may_be_same(person: &Person, search: &NameSearch, other: &Recipient) -> bool {
-    let addresses = person.address.as_ref().zip(other.person().address);
-    addresses.is_none_or(|(own, others)| *own == others) && search.resembles(other)
+    /// Returns true if `other` may be another spelling of the recipient. Two different addresses
+    /// are two people.
+    fn may_be_same(&self, other: &Recipient) -> bool {
+        let addresses = self.person.address.as_ref().zip(other.person().address);
+        addresses.is_none_or(|(own, others)| *own == others) && self.search.resembles(other)
+    }
 }
 
 #[cfg(test)]
@@ -284,6 +309,7 @@ mod tests {
                 assert_eq!(erase_beside(name, recipient, title).await, (1, 0), "{name}: {title}");
             }
         }
+        assert_eq!(erase_beside(ida, "Ida Lind <il@x.org>", "Ida Lind 2.jpg").await, (0, 0));
         for recipient in [ida, "press@example.com"] {
             for title in ["welcome.jpg", "example.jpg", "example press.com.jpg"] {
                 assert_eq!(erase_beside(recipient, recipient, title).await, (0, 0), "{title}");

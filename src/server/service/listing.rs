@@ -62,24 +62,24 @@ struct Selection<'a> {
     ledger: &'a Ledger,
     filter: RecordFilter,
     /// The filter for each recipient that its name stands for.
-    parts: Vec<RecordFilter>,
+    filters_by_recipient: Vec<RecordFilter>,
 }
 
 impl<'a> Selection<'a> {
     fn new(ledger: &'a Ledger, namesakes: &Namesakes, filter: RecordFilter) -> Result<Self> {
         let only = |recipient| RecordFilter { recipient: Some(recipient), ..filter.clone() };
-        let parts = match &filter.recipient {
+        let filters_by_recipient = match &filter.recipient {
             Some(name) => namesakes.find(ledger, name)?.into_iter().map(only).collect(),
             None => vec![filter.clone()],
         };
-        Ok(Self { ledger, filter, parts })
+        Ok(Self { ledger, filter, filters_by_recipient })
     }
 
     fn list(&self, after: Option<&Record>, limit: usize) -> Result<CursorPage> {
         let mut records = Vec::new();
-        for part in &self.parts {
+        for filter in &self.filters_by_recipient {
             // Read one extra record to detect whether there is a next page.
-            records.extend(self.ledger.list(part, after, limit + 1)?);
+            records.extend(self.ledger.list(filter, after, limit + 1)?);
             records.sort_by_cached_key(|record| Reverse((record.time_ms, record.id.clone())));
             records.truncate(limit + 1);
         }

@@ -192,6 +192,14 @@ fn name_with_a_joiner_is_shown_as_it_is_spelled_and_stored_as_an_escape() {
 }
 
 #[test]
+fn name_that_would_be_too_long_is_shortened() {
+    let office = Office::new();
+    let mark = format!("cp kit/a.png {0}.png; $S mark {0}.png --for 山田太郎", "写".repeat(83));
+    office.expect(&mark, 0, ".山田太郎.png: strong");
+    office.expect(&mark, 0, "kept 1 copy");
+}
+
+#[test]
 fn suggested_name_can_be_pasted_into_a_shell() {
     let office = Office::new();
     office.expect(r#"$S mark kit/a.png --for "Anna O'Neil \$(echo x)""#, 0, "");
@@ -230,8 +238,8 @@ fn copy_that_cannot_be_whole_gets_no_record() {
         let mark = format!("$S mark '{testdata}/frames.{format}' --for ida --out out/");
         office.expect(&mark, 1, "several frames or pages");
     }
-    let long = "x".repeat(250);
-    office.expect(&format!("cp kit/a.png {long}.png; $S mark {long}.png --for ida"), 1, "too long");
+    let long = "x".repeat(256);
+    office.expect(&format!("$S mark kit/a.png --for ida --out {long}"), 1, "too long");
     office.expect("$S mark kit/a.png --for ida --out /proc/a.png", 1, "/proc/a.png");
     let fifo = "mkdir -p new/out; mkfifo new/out/manifest.csv; echo ida > list";
     office.expect(&format!("{fifo}; {MARK}"), 1, "manifest.csv");

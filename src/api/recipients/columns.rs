@@ -8,7 +8,7 @@ use super::header::{Header, Meaning, Row};
 use crate::mail_address::{has_address, is_address, split_mailbox};
 use crate::record::{escape_invisible, folded};
 
-/// A column that is not empty.
+/// One column of a table.
 #[derive(Clone, Copy)]
 pub(super) struct Column<'a> {
     index: usize,
@@ -60,8 +60,17 @@ impl<'a> Column<'a> {
         if self.meaning == Meaning::Address {
             return self.cells().any(has_address);
         }
-        let has_any = self.cells().any(is_address) || self.mostly(has_address);
-        has_any && !self.has_names()
+        let is_shared = self.cells().count() > 1 && self.cells().all_equal();
+        if is_shared || self.meaning == Meaning::Detail {
+            return false;
+        }
+        self.mostly(is_address) && !self.meaning.is_name_title()
+            || (self.cells().any(is_address) || self.mostly(has_address)) && !self.has_names()
+    }
+
+    /// Returns true if at least half of the cells are single words.
+    fn has_single_words(self) -> bool {
+        self.mostly(|cell| !cell.contains(char::is_whitespace))
     }
 
     /// Returns true if this column mostly repeats the cell of `part`, as `Tom Weber` repeats `Tom`.
@@ -83,7 +92,8 @@ pub(super) struct Columns<'a> {
     pub whole: Option<Column<'a>>,
     /// The given name and the family name, in this order, as far as the table has them.
     pub parts: Vec<Column<'a>>,
-    pub address: Option<Column<'a>>,
+    /// A row takes its address from the first of these that has one.
+    pub addresses: Vec<Column<'a>>,
 }
 
 impl<'a> Columns<'a> {
@@ -91,15 +101,28 @@ impl<'a> Columns<'a> {
     /// It is not clear which columns have the name, or which one has the addresses.
     pub fn choose(header: &'a Header, rows: &'a [Row]) -> Result<Self, LineFault> {
         let column = |(index, title)| Column { index, title, meaning: Meaning::of(title), rows };
-        let all = header.titles.iter().enumerate().map(column);
-        let mut all = all.filter(|column| column.cells().next().is_some()).collect_vec();
-        let address = address_column(&all)?;
-        all.retain(|it| it.has_names() && address.is_none_or(|address| address.index != it.index));
-        let unclear = || LineFault::UnclearName(labels(&all));
-        let columns = name_columns(&all, address).ok_or_else(unclear)?;
-        let has_name = columns.whole.is_some() || !columns.parts.is_empty();
-        if has_name || address.is_some() { Ok(columns) } else { Err(unclear()) }
+        let all = header.titles.iter().enumerate().map(column).collect_vec();
+        let addresses = address_columns(&all)?;
+        let is_text = |column: &Column| {
+            let is_address = addresses.iter().any(|address| address.index == column.index);
+            column.cells().next().is_some() && column.has_names() && !is_address
+        };
+        let texts = all.into_iter().filter(is_text).collect_vec();
+        match name_columns(&texts, addresses.first().copied()) {
+            Some(name)
+                if name.whole.is_some() || !name.parts.is_empty() || !addresses.is_empty() =>
+            {
+                Ok(Self { whole: name.whole, parts: name.parts, addresses })
+            }
+            _ => Err(LineFault::UnclearName(labels(&texts))),
+        }
     }
+}
+
+/// See the fields of [`Columns`].
+struct NameColumns<'a> {
+    whole: Option<Column<'a>>,
+    parts: Vec<Column<'a>>,
 }
 
 /// Returns the first few labels of `columns`.
@@ -108,25 +131,27 @@ fn labels(columns: &[Column]) -> Vec<String> {
     columns.iter().take(LABELS_MAX).map(|column| column.label()).collect()
 }
 
-fn address_column<'a>(all: &[Column<'a>]) -> Result<Option<Column<'a>>, LineFault> {
-    let candidates = all.iter().copied().filter(|column| column.has_addresses()).collect_vec();
-    if let Some(titled) = candidates.iter().find(|column| column.meaning == Meaning::Address) {
-        return Ok(Some(*titled));
+fn address_columns<'a>(all: &[Column<'a>]) -> Result<Vec<Column<'a>>, LineFault> {
+    let is_titled = |column: &Column| column.meaning == Meaning::Address;
+    let filled = || all.iter().copied().filter(|column| column.cells().next().is_some());
+    let (mut titled, others): (Vec<_>, Vec<_>) =
+        filled().filter(|column| column.has_addresses()).partition(is_titled);
+    if !titled.is_empty() {
+        // Errors advise this title, so it comes first.
+        titled.sort_by_key(|column| !column.title.eq_ignore_ascii_case("email"));
+        return Ok(titled);
     }
-    if candidates.is_empty() {
-        // Each of its cells gets a warning.
-        return Ok(all.iter().copied().find(|column| column.meaning == Meaning::Address));
+    match others.len() {
+        // Each cell of such a column gets a warning.
+        0 => Ok(filled().filter(is_titled).collect()),
+        1 if !all.iter().any(is_titled) => Ok(others),
+        _ => Err(LineFault::UnclearAddress(labels(&others))),
     }
-    candidates
-        .iter()
-        .copied()
-        .at_most_one()
-        .map_err(|_| LineFault::UnclearAddress(labels(&candidates)))
 }
 
 /// Chooses among the `texts`, which are the columns that could be names. Returns `None` if that has
 /// several readings.
-fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option<Columns<'a>> {
+fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option<NameColumns<'a>> {
     let only = |meanings: &[Meaning]| {
         texts.iter().copied().filter(|column| meanings.contains(&column.meaning)).at_most_one().ok()
     };
@@ -138,12 +163,12 @@ fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option
         None if parts.len() == 2 => only(&[Meaning::WholeName, Meaning::Name])?,
         None => only(&[Meaning::WholeName, Meaning::Name, Meaning::Role])?,
     };
-    let chosen = |whole, parts| Some(Columns { whole, parts, address });
+    let chosen = |whole, parts| Some(NameColumns { whole, parts });
     match (titled, &parts[..]) {
         (Some(whole), _) if matches!(whole.meaning, Meaning::FullName | Meaning::WholeName) => {
             chosen(Some(whole), parts)
         }
-        (Some(name), []) if texts.iter().any(|other| is_rival(*other, name)) => None,
+        (Some(name), []) if has_rival(name, texts) => None,
         (Some(name), _) if parts.iter().all(|part| name.repeats(*part)) => {
             chosen(Some(name), parts)
         }
@@ -159,20 +184,22 @@ fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option
             match texts.iter().filter(|column| !is_category(**column)).at_most_one().ok()? {
                 None => chosen(None, parts),
                 Some(text) if text.meaning == Meaning::LabelledName => chosen(Some(*text), parts),
-                // In any language, a list has the name before the address.
-                Some(text) if address?.index > text.index => chosen(Some(*text), parts),
+                // In any language, a name has several words, and stands before the address.
+                Some(text) if address?.index > text.index && !text.has_single_words() => {
+                    chosen(Some(*text), parts)
+                }
                 Some(_) => None,
             }
         }
     }
 }
 
-/// Returns true if `other` may be the recipient instead of `name`, or the rest of the name.
-fn is_rival(other: Column, name: Column) -> bool {
-    // A list with our own header `name,email` may have further columns.
-    let is_far = name.title.eq_ignore_ascii_case("name") && name.index.abs_diff(other.index) > 1;
-    let may_be_part = !is_far && name.mostly(|cell| !cell.contains(char::is_whitespace));
-    other.index != name.index && (other.meaning == Meaning::LabelledName || may_be_part)
+/// Returns true if another of the `texts` may be the recipient instead of `name`, or the rest of
+/// the name.
+fn has_rival(name: Column, texts: &[Column]) -> bool {
+    let may_be_part = name.has_single_words();
+    let mut others = texts.iter().filter(|other| other.index != name.index);
+    others.any(|other| other.meaning == Meaning::LabelledName || may_be_part)
 }
 
 /// Returns true if a column without a known title has a few values many times, as a status has.

@@ -2,7 +2,7 @@
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
-use super::{LineFault, ListError, has_letter};
+use super::{COLUMNS_MAX, LineFault, ListError, has_letter};
 use crate::mail_address::{has_address, is_address};
 use crate::record::escape_invisible;
 
@@ -50,11 +50,13 @@ const TITLES: [(Meaning, &str); 8] = [
     (
         Meaning::Address,
         "email emails mail emailaddress mailaddress emailadresse mailadresse primaryemail \
-         workemail email1value courriel correo",
+         workemail homeemail secondaryemail email2 email2address email1value email2value \
+         courriel correo",
     ),
     (
         Meaning::Detail,
-        "outlet company organisation organization publication role notes city country",
+        "outlet company organisation organization publication department team group role status \
+         phone notes city country",
     ),
 ];
 
@@ -144,6 +146,10 @@ impl Header {
     pub fn find(text: &str, warnings: &mut Vec<String>) -> Result<Option<Self>, ListError> {
         let proposals = DELIMITERS.into_iter().filter_map(|it| Proposal::new(text, it));
         let Some(mut best) = proposals.max_by_key(Proposal::rank) else { return Ok(None) };
+        let Row { line, cells } = &best.rows[best.index];
+        if cells.len() > COLUMNS_MAX {
+            return Err(LineFault::TooManyColumns.at(*line));
+        }
         best.check()?;
         for Row { line, cells } in &best.rows[..best.index] {
             let text = cells.iter().find(|cell| !cell.is_empty()).unwrap_or_default();
@@ -154,6 +160,10 @@ impl Header {
             }
         }
         let Row { line, cells } = best.rows.swap_remove(best.index);
+        if best.evidence != Evidence::Certain {
+            let text = escape_invisible(cells.iter().find(|it| !it.is_empty()).unwrap_or_default());
+            warnings.push(format!("line {line}: {text} is read as a header, and gets no copy"));
+        }
         Ok(Some(Self { line, titles: cells, delimiter: best.delimiter }))
     }
 }
@@ -173,12 +183,22 @@ impl Proposal {
         (self.evidence, has_addresses, header.filled_cells(), header.cells.len())
     }
 
-    /// Checks that no other row can be the header, and that the rows above it are no recipients.
+    /// Returns true if a header without a known title may be a recipient whose address is missing.
+    /// Beside the addresses, titles are single words, and the names below them are not.
+    fn may_be_first_recipient(&self) -> bool {
+        let addresses: Vec<usize> = address_columns(&self.rows, self.index).collect();
+        let is_title = |(column, cell): (usize, &str)| match addresses.contains(&column) {
+            true => !cell.contains(['/', '.', '(', '@']),
+            false => !cell.contains(char::is_whitespace),
+        };
+        !self.rows[self.index].cells.iter().enumerate().all(is_title)
+    }
+
+    /// Checks that the header is no recipient, and that the rows above it are none either.
     fn check(&self) -> Result<(), ListError> {
         let header = &self.rows[self.index];
         let is_unknown = header.cells.iter().all(|title| Meaning::of(title) == Meaning::Unknown);
-        let mut later = self.index + 1..self.rows.len();
-        if is_unknown && later.any(|index| evidence(&self.rows, index) == Some(self.evidence)) {
+        if is_unknown && self.may_be_first_recipient() {
             return Err(LineFault::UnclearHeader.at(header.line));
         }
         let above = &self.rows[..self.index];
@@ -210,7 +230,7 @@ fn evidence(rows: &[Row], index: usize) -> Option<Evidence> {
     if is_label || row.cells.iter().any(has_address) {
         return None;
     }
-    let meanings: Vec<Meaning> = row.cells.iter().map(Meaning::of).collect();
+    let meanings: Vec<Meaning> = row.cells.iter().take(COLUMNS_MAX).map(Meaning::of).collect();
     let is_certain = meanings.iter().any(|meaning| meaning.is_name_title())
         || address_columns(rows, index).any(|column| meanings[column] == Meaning::Address);
     let is_known = meanings.iter().any(|it| !matches!(it, Meaning::Unknown | Meaning::Detail));
@@ -227,7 +247,12 @@ fn evidence(rows: &[Row], index: usize) -> Option<Evidence> {
 
 /// Iterates over the columns that have a text in `rows[index]`, and an address below it.
 fn address_columns(rows: &[Row], index: usize) -> impl Iterator<Item = usize> {
-    let titles = rows[index].cells.iter().enumerate().filter(|(_, title)| has_letter(title));
+    let titles = rows[index]
+        .cells
+        .iter()
+        .take(COLUMNS_MAX)
+        .enumerate()
+        .filter(|(_, title)| has_letter(title));
     titles.map(|(column, _)| column).filter(move |&column| {
         rows[index + 1..].iter().any(|row| row.cells.get(column).is_some_and(is_address))
     })

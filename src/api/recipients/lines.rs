@@ -1,6 +1,6 @@
 //! Reads a list with one recipient on each line: a name, `Name <address>`, or an address.
 
-use super::header::Header;
+use super::header::{Header, Meaning};
 use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
 use crate::mail_address::{has_address, is_address, split_mailbox};
 use crate::record::escape_invisible;
@@ -28,9 +28,25 @@ impl<'a> Line<'a> {
             Some((name, address)) if !address.is_empty() => {
                 Self { number, name, address: Some(address) }
             }
-            _ => Self { number, name: text, address: None },
+            _ => {
+                let (name, address) =
+                    split_pair(text).map_or((text, None), |(name, it)| (name, Some(it)));
+                Self { number, name, address }
+            }
         }
     }
+}
+
+/// Splits a row of exactly two cells, a name and an address in either order.
+fn split_pair(text: &str) -> Option<(&str, &str)> {
+    const DELIMITERS: [char; 3] = [',', ';', '\t'];
+    let name_first = text.rsplit_once(DELIMITERS);
+    let address_first = text.split_once(DELIMITERS).map(|(address, name)| (name, address));
+    let pairs = name_first.into_iter().chain(address_first);
+    let mut pairs = pairs.map(|(name, address)| (name.trim(), address.trim().trim_matches('"')));
+    pairs.find(|(name, address)| {
+        is_address(address) && (name.starts_with('"') || !name.contains(DELIMITERS))
+    })
 }
 
 /// Adds the recipients in `text` to `reading`. A `header` has one title, and they follow it.
@@ -57,13 +73,10 @@ pub(super) fn parse(
     // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
     let mut halves = lines.iter().filter_map(|line| line.name.split_once(", "));
     let has_inverted_names = halves.any(|(before, after)| !may_be_two_names(before, after));
-    // A list without any letter has numbers for names. Among names, a number is something else.
-    let needs_letters = header.is_some() || lines.iter().any(|line| has_letter(line.name));
+    if let Some(note) = find_note(&lines, header.is_some()) {
+        return Err(LineFault::NotAName.at(note.number));
+    }
     for line in &lines {
-        let is_doubtful = needs_letters && !has_letter(line.name) || line.name.ends_with(':');
-        if is_doubtful && !line.name.is_empty() && !line.name.starts_with('"') {
-            return Err(LineFault::NotAName.at(line.number));
-        }
         let entry =
             name(line.name, has_inverted_names).and_then(|it| Entry::new(&it, line.address));
         reading.entries.push(entry.map_err(|fault| fault.at(line.number))?);
@@ -73,14 +86,43 @@ pub(super) fn parse(
         reading.warnings.push(warning);
     }
     if let Some(title) = header.map(|header| escape_invisible(&header.titles[0])) {
-        reading.warnings.push(format!("{title} is read as a header, and gets no copy"));
         if lines.iter().all(|line| line.name.is_empty()) {
-            reading.address_column = Some(title);
+            reading.address_columns.push(title);
         } else {
             reading.name_columns.push(title);
         }
     }
     Ok(())
+}
+
+/// Returns the first line that may be a title, a header or a note. Quotes make a line a name.
+fn find_note<'a>(lines: &'a [Line<'a>], has_header: bool) -> Option<&'a Line<'a>> {
+    // A list of nothing but numbers has numbers for names.
+    let needs_letters =
+        has_header || lines.iter().any(|it| has_letter(it.name) || it.address.is_some());
+    let is_note = |line: &&Line| {
+        let meaning = Meaning::of(line.name);
+        let is_title =
+            meaning.is_name_title() || matches!(meaning, Meaning::Role | Meaning::LabelledName);
+        needs_letters && !has_letter(line.name)
+            || line.name.ends_with(':')
+            || is_title && line.address.is_none()
+    };
+    // The block has no blank line, but one separates it from `line`.
+    let is_set_off = |line: &Line, block: &[Line]| {
+        let (first, last) = (block[0].number, block[block.len() - 1].number);
+        last - first + 1 == block.len() && (line.number + 1 < first || last + 1 < line.number)
+    };
+    let title = lines.split_first().filter(|(first, rest)| {
+        let stands_out = || is_set_off(first, rest) || rest.iter().all(|it| it.address.is_some());
+        !has_header && rest.len() > 1 && first.address.is_none() && stands_out()
+    });
+    let footer = lines.split_last().filter(|(last, rest)| {
+        rest.len() > 1 && last.name.contains(char::is_numeric) && is_set_off(last, rest)
+    });
+    let outliers = title.into_iter().chain(footer).map(|(line, _)| line);
+    let mut notes = outliers.chain(lines.iter().filter(is_note));
+    notes.find(|line| !line.name.is_empty() && !line.name.starts_with('"'))
 }
 
 /// Fails if it is not clear to whom an address belongs.

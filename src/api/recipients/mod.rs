@@ -24,6 +24,8 @@ use crate::record::{NameError, Recipient};
 pub const LIST_BYTES_MAX: u64 = 1 << 20;
 /// The most recipients in one list.
 pub const RECIPIENTS_MAX: usize = 10_000;
+/// The most columns of a table.
+const COLUMNS_MAX: usize = 1000;
 
 /// Why a list was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +37,7 @@ pub enum ListError {
     TooLarge,
     /// A recipient beside the list is invalid.
     #[error(transparent)]
-    Other(LineFault),
+    BesideList(LineFault),
     /// `number` counts from 1.
     #[error("line {number}: {fault}")]
     Line { number: usize, fault: LineFault },
@@ -68,7 +70,8 @@ pub enum LineFault {
     )]
     UnclearName(Vec<String>),
     #[error(
-        "several columns have mail addresses{}. In the header, call the one to use \"Email\"",
+        "it is not clear which column has the recipients' mail addresses{}. In the header, call the \
+         one to use \"Email\", or delete the others",
         among(.0)
     )]
     UnclearAddress(Vec<String>),
@@ -77,17 +80,27 @@ pub enum LineFault {
          one header, such as name,email"
     )]
     UnclearHeader,
-    #[error("the name has no letter; if it is in another column, call that column \"Full name\"")]
+    #[error(
+        "this row's name has no letter, or is a spreadsheet's error; correct it, or call the \
+             column with the names \"Full name\""
+    )]
     NoLetter,
-    #[error("this line does not look like a name; delete it, or put the name in double quotes")]
+    #[error(
+        "this looks like a title or a note; delete the line, or put it in double quotes if it is a name"
+    )]
     NotAName,
+    #[error("this row looks like a note or a total; delete it, or give it a mail address")]
+    NotARecipient,
     #[error("the row has two different mail addresses; remove the one beside the name")]
     TwoAddresses,
     #[error(
-        "the header has {columns} columns, but this row has {cells}; put a cell that contains the \
-         separator in double quotes"
+        "the header has {columns} columns, but this row has {cells}; delete the row if it is no \
+         recipient, or else add its missing separators, or put a cell that contains one in double \
+         quotes"
     )]
     RowLength { columns: usize, cells: usize },
+    #[error("a table has at most {COLUMNS_MAX} columns; keep only the names and the addresses")]
+    TooManyColumns,
     #[error("a double quote is never closed")]
     OpenQuote,
     #[error("the row has neither a name nor an address")]
@@ -126,9 +139,8 @@ pub struct RecipientList {
     /// The titles of the columns that make the names. Empty for `lines`, and if the addresses are
     /// the names.
     pub name_columns: Vec<String>,
-    /// The title of the column with the mail addresses, if there is one.
-    #[schema(required)]
-    pub address_column: Option<String>,
+    /// The titles of the columns with the mail addresses. A row takes the first that it has.
+    pub address_columns: Vec<String>,
     /// In the order of the list. No two have the same name.
     pub recipients: Vec<ListedRecipient>,
     /// What the user should check, such as a repeated name.
@@ -186,7 +198,7 @@ impl Entry {
 struct Reading {
     entries: Vec<Entry>,
     name_columns: Vec<String>,
-    address_column: Option<String>,
+    address_columns: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -198,7 +210,7 @@ impl RecipientList {
     pub fn parse(text: &str, others: &[Recipient]) -> Result<Self, ListError> {
         let mut reading = Reading::default();
         for other in others {
-            reading.entries.push(Entry::new(other.as_str(), None).map_err(ListError::Other)?);
+            reading.entries.push(Entry::new(other.as_str(), None).map_err(ListError::BesideList)?);
         }
         let format = match Header::find(text, &mut reading.warnings)? {
             None => {
@@ -214,7 +226,7 @@ impl RecipientList {
                 ListFormat::Csv
             }
         };
-        let Reading { entries, name_columns, address_column, mut warnings } = reading;
+        let Reading { entries, name_columns, address_columns, mut warnings } = reading;
         if entries.len() > others.len() + RECIPIENTS_MAX {
             return Err(ListError::TooLarge);
         }
@@ -222,7 +234,7 @@ impl RecipientList {
         if recipients.is_empty() {
             return Err(ListError::Empty);
         }
-        Ok(Self { format, name_columns, address_column, recipients, warnings })
+        Ok(Self { format, name_columns, address_columns, recipients, warnings })
     }
 }
 
@@ -239,7 +251,9 @@ fn without_repeats(entries: Vec<Entry>, warnings: &mut Vec<String>) -> Vec<Liste
     for Entry { name, email, recipient } in entries {
         let has_namesake = addresses[&name.folded()].len() > 1;
         let name = if has_namesake { &recipient } else { &name };
-        if !names.insert(name.to_string()) {
+        // With the same address, another case does not make another person.
+        let identity = if email.is_some() { name.folded() } else { name.to_string() };
+        if !names.insert(identity) {
             if reported.insert(name.to_string()) {
                 warnings.push(format!(
                     "the name {name} is repeated, and gets one copy; give different people \

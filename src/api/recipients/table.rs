@@ -4,11 +4,14 @@ use std::collections::HashMap;
 
 use itertools::Itertools as _;
 
-use super::columns::{Column, Columns};
+use super::columns::Columns;
 use super::header::{Header, Meaning, Row, rows};
 use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
 use crate::mail_address::{has_address, is_address, split_mailbox};
 use crate::record::escape_invisible;
+
+/// What a spreadsheet exports for a formula that has failed.
+const SPREADSHEET_ERRORS: [&str; 4] = ["#N/A", "#REF!", "#VALUE!", "#NAME?"];
 
 /// Adds the rows below `header` to `reading`.
 pub(super) fn parse(text: &str, header: &Header, reading: &mut Reading) -> Result<(), ListError> {
@@ -37,28 +40,51 @@ pub(super) fn parse(text: &str, header: &Header, reading: &mut Reading) -> Resul
     let lacks_whole = |row| columns.whole.is_none_or(|whole| whole.cell(row).is_none());
     let parts = if rows.iter().any(lacks_whole) { &columns.parts[..] } else { &[] };
     reading.name_columns = columns.whole.iter().chain(parts).map(|it| it.label()).collect();
-    reading.address_column = columns.address.map(Column::label);
+    reading.address_columns = columns.addresses.iter().map(|it| it.label()).collect();
+    reading.warnings.extend(missing_addresses(&columns, &rows));
     Ok(())
 }
 
 fn entry(columns: &Columns, row: &Row, warnings: &mut Vec<String>) -> Result<Entry, LineFault> {
-    let cell = |column: Option<Column>| column.and_then(|it| it.cell(row)).map(str::to_owned);
     let parts = || columns.parts.iter().filter_map(|part| part.cell(row)).join(" ");
-    let name = cell(columns.whole).unwrap_or_else(parts);
+    let name = columns.whole.and_then(|whole| whole.cell(row)).map_or_else(parts, str::to_owned);
     let plain_name = split_mailbox(&name).map_or(&*name, |(name, _)| name);
-    if !plain_name.is_empty() && !has_letter(plain_name) {
+    if !plain_name.is_empty() && !has_letter(plain_name) || SPREADSHEET_ERRORS.contains(&&*name) {
         return Err(LineFault::NoLetter);
     }
-    if Meaning::of(&name).is_name_title() {
+    let texts = columns.addresses.iter().filter_map(|column| column.cell(row)).collect_vec();
+    if let Some((display_name, address)) = texts.iter().find_map(|text| split_address_cell(text)) {
+        return Entry::new(if name.is_empty() { display_name } else { &name }, Some(address));
+    }
+    let mut filled = row.cells.iter().filter(|cell| !cell.is_empty());
+    if Meaning::of(&name).is_name_title()
+        || filled.all(|it| Meaning::of(it) != Meaning::Unknown) && !texts.is_empty()
+    {
         return Err(LineFault::UnclearHeader);
     }
-    let Some(text) = cell(columns.address) else { return Entry::new(&name, None) };
-    let Some((display_name, address)) = split_address_cell(&text) else {
-        let (line, text) = (row.line, escape_invisible(&text));
+    let has_only_numbers = !texts.is_empty() && texts.iter().all(|it| it.parse::<u16>().is_ok());
+    if name.contains(':') || has_only_numbers {
+        return Err(LineFault::NotARecipient);
+    }
+    for text in texts.into_iter().map(escape_invisible) {
+        let line = row.line;
         warnings.push(format!("line {line}: {text} is not one mail address, and is left out"));
-        return Entry::new(&name, None);
-    };
-    Entry::new(if name.is_empty() { display_name } else { &name }, Some(address))
+    }
+    Entry::new(&name, None)
+}
+
+/// Returns a warning about the `rows` that lack an address, if others have one. Such a row may be
+/// a heading.
+fn missing_addresses(columns: &Columns, rows: &[Row]) -> Option<String> {
+    const LINES_SHOWN_MAX: usize = 10;
+    let lacks_address = |row: &&Row| columns.addresses.iter().all(|it| it.cell(row).is_none());
+    let lines = rows.iter().filter(lacks_address).map(|row| row.line).collect_vec();
+    if lines.is_empty() || columns.addresses.is_empty() {
+        return None;
+    }
+    let more = if lines.len() > LINES_SHOWN_MAX { ", …" } else { "" };
+    let lines = lines.iter().take(LINES_SHOWN_MAX).join(", ");
+    Some(format!("these lines have no mail address, and get a copy too: {lines}{more}"))
 }
 
 /// Returns the display name, which may be empty, and the one address in `cell`.

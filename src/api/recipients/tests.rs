@@ -22,7 +22,7 @@ fn each_line_is_one_name() {
     assert_eq!(read("Weber, Tom\nMeyer, Tom\n\n"), "Weber, Tom|Meyer, Tom");
     assert_eq!(read("anna,\nZoë (@zoe)\n,,\nbob"), "anna|Zoë (@zoe)|bob");
     assert_eq!(read("1001\n1002"), "1001|1002");
-    assert_eq!(read("Times\nMail\ncontact\n\"007\""), "Times|Mail|contact|007");
+    assert_eq!(read("Times\nMail\n\"contact\"\n\"007\""), "Times|Mail|contact|007");
     assert_eq!(read("\"King, Martin, Jr.\"\nTom \"T\" Meyer"), "King, Martin, Jr.|Tom \"T\" Meyer");
     assert_eq!(parse("Weber, Tom").unwrap().warnings.len(), 1);
 }
@@ -61,9 +61,13 @@ fn cells_decide_what_a_column_is() {
         ("Outlet Name,Journalist Name,Email\nDaily,Tom Weber,t@x.org", "Journalist Name", "Email"),
         ("№\tИмя\tПочта\n1\tTom Weber\tt@x.org", "Имя", "Почта"),
         ("Name,First name,Email\nTom Weber,Tom,mailto:t@x.org", "Name", "Email"),
-        ("Name,Full name,Email 2,Email\nDaily,Tom Weber,o@x.org,t@x.org", "Full name", "Email"),
+        (
+            "Name,Full name,Email 2,Email\nDaily,Tom Weber,o@x.org,t@x.org",
+            "Full name",
+            "Email+Email 2",
+        ),
         ("name,email,\nTom Weber,t@x.org", "name", "email"),
-        ("Name,Email,Other\nTom Weber,,t@x.org", "Name", "Other"),
+        ("Name,Work Email,Home Email\nTom Weber,n/a,t@x.org", "Name", "Home Email"),
         (",Name,\n,Tom Weber,t@x.org", "Name", "3"),
         ("Press list, spring\n\nNo,Name,Email\n1,Tom Weber,t@x.org", "Name", "Email"),
         ("Recipients;;\nContact:;Ida;\nNo;Name;Email\n1;Tom Weber;t@x.org", "Name", "Email"),
@@ -71,13 +75,20 @@ fn cells_decide_what_a_column_is() {
         let found = parse(list).unwrap_or_else(|error| panic!("{list}: {error}"));
         assert_eq!(found.recipients[0].recipient.as_str(), "Tom Weber <t@x.org>", "{list}");
         assert_eq!(found.recipients.len(), 1, "{list}");
-        let columns = (found.name_columns.join("+"), found.address_column.unwrap());
+        let columns = (found.name_columns.join("+"), found.address_columns.join("+"));
         assert_eq!(columns, (name_columns.into(), address_column.into()), "{list}");
     }
     assert_eq!(read("Reporter Name,Contact\nTom Weber,030 5550101"), "Tom Weber");
+    assert_eq!(read("Name,Added by\nTom W,me@x.org\nIda L,me@x.org"), "Tom W|Ida L");
+    assert_eq!(
+        read("Name,Work Email,Home Email\nTom,t@x.org,\nIda,,i@x.org"),
+        "Tom=t@x.org|Ida=i@x.org"
+    );
+    assert_eq!(read("氏名,メール\n山田,なし\n佐藤,h@x.org"), "山田|佐藤=h@x.org");
+    assert_eq!(read("Tom Weber,t@x.org\ni@x.org;Ida"), "Tom Weber=t@x.org|Ida=i@x.org");
     assert_eq!(read("name,email,team\nanna,a@x.org,Sales"), "anna=a@x.org");
     assert_eq!(read("Press list\n\nName\nTom\nIda"), "Tom|Ida");
-    let subscribers = "Status,Email\nyes,a@x.org\nyes,b@x.org\nyes,c@x.org";
+    let subscribers = "Aktiv,Email\nyes,a@x.org\nyes,b@x.org\nyes,c@x.org";
     assert_eq!(read(subscribers), "a@x.org=a@x.org|b@x.org=b@x.org|c@x.org=c@x.org");
 }
 
@@ -91,6 +102,8 @@ fn unclear_name_is_refused_and_the_advised_header_works() {
         ("Paper Name,Writer,Email", "Daily Post,Tom Weber,t@x.org"),
         ("Reporter Name,Contact,Email", "Tom Weber,via her agent,t@x.org"),
         ("Name,First name,Last name,Email", "Daily Post,Tom,Weber,t@x.org"),
+        ("Name,Email,Sukunimi", "Tom,t@x.org,Weber"),
+        ("Ville,Courriel", "Paris,t@x.org"),
         ("Email,Poznámka", "t@x.org,met at the fair"),
         ("name,recipient", "a,b"),
     ] {
@@ -220,7 +233,17 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("anna; bob", 1, SeveralNames),
         ("\"anna\",\"bob\"", 1, SeveralNames),
         ("Anna Weber,a@x.org,Post", 1, Addresses),
-        ("Anna Weber\ta@x.org", 1, Addresses),
+        ("Tom Weber,n/a\nIda Lind,i@x.org", 1, UnclearHeader),
+        ("Tom,tom.x.org\nIda Lind,i@x.org", 1, UnclearHeader),
+        ("Press list\nTom <t@x.org>\nIda <i@x.org>", 1, NotAName),
+        ("Press list\n\nTom\nIda", 1, NotAName),
+        ("Press list\nJournalist\nTom", 2, NotAName),
+        ("Name\nTom\nIda\n\nPage 1 of 1", 5, NotAName),
+        ("name,email\nTom,t@x.org\nTotal: 1,", 3, NotARecipient),
+        ("name,email\nTom,t@x.org\nTotal,1", 3, NotARecipient),
+        ("name,email\nTom,t@x.org\nOutlet,Contact\ndpa,i@x.org", 3, UnclearHeader),
+        ("name,email\n#N/A,t@x.org", 2, NoLetter),
+        ("Name,Email,Other\nTom Weber,,t@x.org", 1, UnclearAddress(vec!["Other".into()])),
         ("a@x.org b@x.org", 1, Addresses),
         ("a@x.org Bob <b@x.org>", 1, Addresses),
         ("Anna <a@x.org> Bob <b@x.org>", 1, Addresses),
@@ -238,7 +261,7 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("Ann,Post\nName,Outlet\nTom,Herald", 1, UnclearHeader),
         ("anna\nbob\nName\ncarl", 1, UnclearHeader),
         ("name,email\nTom,t@x.org\nFull name,Mail", 3, UnclearHeader),
-        ("Stav,leden\nJméno,Pošta\nTom,t@x.org", 1, UnclearHeader),
+        ("Stav,leden\nJméno,Pošta\nTom,t@x.org", 1, UnclearName(vec!["Stav".into()])),
         ("name,a,b\nTom W,a@x.org,b@x.org", 1, UnclearAddress(vec!["a".into(), "b".into()])),
         ("name,email\n030 5550101,t@x.org", 2, NoLetter),
         ("Tom\n030 5550101", 2, NotAName),
@@ -252,6 +275,8 @@ fn ambiguous_lists_are_rejected_with_their_line() {
     ] {
         assert_eq!(parse(list), Err(ListError::Line { number, fault }), "{list}");
     }
+    let wide = format!("name{}\nTom", ",".repeat(COLUMNS_MAX));
+    assert_eq!(parse(wide), Err(TooManyColumns.at(1)));
     assert_eq!(parse(" \n"), Err(ListError::Empty));
     assert_eq!(parse("name,email\n"), Err(ListError::Empty));
     assert_eq!(parse("a\n".repeat(RECIPIENTS_MAX + 1)), Err(ListError::TooLarge));
@@ -259,9 +284,9 @@ fn ambiguous_lists_are_rejected_with_their_line() {
 
 #[test]
 fn namesakes_get_their_addresses_and_repeats_get_one_copy() {
-    let list = "name,email\nTom,a@x.org\nTom,b@x.org\nIda,i@x.org\nIda,I@x.org";
+    let list = "name,email\nTom,a@x.org\nTom,b@x.org\nIda,i@x.org\nida,I@x.org";
     assert_eq!(read(list), "Tom <a@x.org>=a@x.org|Tom <b@x.org>=b@x.org|Ida=i@x.org");
-    assert!(parse(list).unwrap().warnings[0].starts_with("the name Ida is repeated"));
+    assert!(parse(list).unwrap().warnings[0].starts_with("the name ida is repeated"));
 }
 
 #[test]

@@ -20,6 +20,6 @@ use crate::service::Service;
 pub async fn recipients(service: Service, mut fields: Fields) -> HttpResult {
     let list = fields.file("list")?.unwrap_or_default();
     let (parsed, memory) = service.recipients(list).await?;
-    let json = reply::to_json(&parsed.map_err(HttpError::BadRequest)?);
+    let json = reply::to_json(&parsed.map_err(|error| HttpError::BadRequest(error.to_string()))?);
     Ok(reply::json_with_guard(json, memory))
 }

@@ -100,13 +100,13 @@ pub fn judge(existing: Existing, wanted: &WantedCopy, force: bool) -> CopyAction
 fn compare_recipient(copy: &RecordView, wanted: &WantedCopy) -> Option<Difference> {
     let mark = watermark(copy);
     let is_wanted = |recorded: &Recipient| {
-        let has_address = match (recorded.address(), wanted.recipient.address()) {
+        let is_same_address = match (recorded.address(), wanted.recipient.address()) {
             (Some(recorded), Some(wanted)) => recorded.eq_ignore_ascii_case(wanted),
             (None, None) => true,
             // The manifest has the addresses of its copies, and is checked too.
             (Some(_), None) | (None, Some(_)) => wanted.is_listed,
         };
-        has_address && recorded.name() == wanted.recipient.name()
+        is_same_address && recorded.name() == wanted.recipient.name()
     };
     if mark.recipient.as_ref().is_some_and(is_wanted) {
         return None;

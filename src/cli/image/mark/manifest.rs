@@ -4,7 +4,7 @@
 //! another copy, the old row loses only its `file`, so that a mail merge cannot send the new copy to
 //! the old address.
 //!
-//! A run holds a lock from [`Manifest::open`] on. It writes the whole file at most three times, and
+//! A run holds a lock from [`Manifest::open`] on. It writes the whole file at most four times, and
 //! otherwise appends to it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,7 +22,7 @@ use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
-use super::manifest_file::{self, Row, Table};
+use super::manifest_file::{self, ForeignFile, Row, Table};
 use crate::files::EscapedPath as _;
 use crate::output::destination::Destination;
 use crate::{interrupt, output};
@@ -87,7 +87,10 @@ impl Manifest {
             return Ok(None);
         }
         let lock = lock(dir)?;
-        let table = Table::read(&path).unwrap_or_default();
+        let table = match Table::read(&path) {
+            Err(error) if error.is::<ForeignFile>() => return Ok(None),
+            table => table?,
+        };
         let files: BTreeSet<&str> = table.rows.iter().map(|row| row.file.as_str()).collect();
         let is_listed = paths.any(|path| files.contains(relative(dir, path).as_str()));
         is_listed.then(|| Self::new(dir, table, lock)).transpose()
@@ -188,7 +191,7 @@ impl Manifest {
         let at_path = self.row_by_file.get(&file).copied();
         // A user may have duplicated a copy, and its row must then keep its own file.
         let is_here =
-            |index: &usize| at_path == Some(*index) || self.table.rows[*index].file.is_empty();
+            |index: &usize| at_path == Some(*index) || !self.has_copy(&self.table.rows[*index]);
         let has_record = |index: &usize| self.table.rows[*index].record == record.as_str();
         let by_record = || self.row_by_record.get(record.as_str()).copied().filter(is_here);
         let own = at_path.filter(has_record).or_else(by_record);
@@ -206,6 +209,9 @@ impl Manifest {
         };
         if own.is_none() || own != at_path {
             self.unlist(&file);
+        }
+        if let Some(index) = own {
+            self.row_by_file.remove(&self.table.rows[index].file);
         }
         self.unlist_other_spellings(&file);
         self.row_by_file.insert(file, own.unwrap_or(self.table.rows.len()));
@@ -472,6 +478,18 @@ mod tests {
             let rows = rows_after(dir.path(), |it| list(it, "tom,", "a", "r2"));
             assert_eq!(rows, format!("ida,,{file},r1\ntom,,a,r2\n"));
         }
+    }
+
+    #[test]
+    fn row_whose_path_was_edited_gets_it_back_instead_of_a_second_row() {
+        let dir = tempfile::tempdir().unwrap();
+        let edited = "recipient, email, file, record\nida, i@x.org, a, r1\n";
+        fs::write(dir.path().join(MANIFEST_NAME), edited).unwrap();
+        let rows = rows_after(dir.path(), |it| {
+            list(it, "ida,i@x.org", "a", "r1");
+            it.finish().unwrap();
+        });
+        assert_eq!(rows, "ida,i@x.org,a,r1\n");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::file_name::starts_formula;
 
@@ -17,6 +17,11 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// A spreadsheet that expects another separator than the comma ignores our quotes. It then begins a
 /// new cell after each of these.
 const CELL_ENDS: [char; 4] = [';', '\t', '\r', '\n'];
+
+/// A file that has the name of a manifest, but not its header.
+#[derive(Debug, thiserror::Error)]
+#[error("its first line lacks the columns {}", HEADER.join(","))]
+pub struct ForeignFile;
 
 /// One copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +72,8 @@ impl Table {
             // Flexible rows of valid UTF-8 have no errors.
             let lines = reader.from_reader(text.as_bytes()).into_records().flatten();
             let mut lines = lines.filter(|cells| cells.iter().any(|cell| !cell.trim().is_empty()));
-            let titles = lines.next().unwrap_or_default();
+            // A line such as `sep=;` is a hint for Excel.
+            let titles = lines.find(|cells| !cells[0].starts_with("sep=")).unwrap_or_default();
             let find = |own: &str| titles.iter().position(|it| it.trim().eq_ignore_ascii_case(own));
             let [Some(recipient), Some(email), Some(file), Some(record)] = HEADER.map(find) else {
                 continue;
@@ -80,13 +86,15 @@ impl Table {
             let row = |cells: csv::StringRecord| {
                 let line = cells.position().map_or(0, csv::Position::line);
                 ensure!(cells.len() == titles.len(), "line {line} lacks a cell, or has too many");
-                let own = [recipient, email, file, record].map(|at| from_text(&cells[at]));
-                let [recipient, email, file, record] = own;
+                // Only a path may begin or end with a space.
+                let trimmed = [recipient, email, record].map(|at| from_text(cells[at].trim()));
+                let [recipient, email, record] = trimmed;
+                let file = from_text(&cells[file]);
                 Ok(Row { recipient, email, file, record, added: added(&cells) })
             };
             return Ok(Self { added_titles: added(&titles), rows: lines.map(row).try_collect()? });
         }
-        bail!("its first line lacks the columns {}", HEADER.join(","))
+        Err(ForeignFile.into())
     }
 
     /// Returns the whole file.
@@ -149,7 +157,8 @@ mod tests {
     use super::*;
 
     fn table_of(cell: &str) -> Table {
-        let [recipient, email, file, record] = [cell; 4].map(str::to_owned);
+        let [recipient, email, file, record] =
+            [cell.trim(), cell.trim(), cell, "r"].map(str::to_owned);
         let rows = vec![Row { recipient, email, file, record, added: Vec::new() }];
         Table { added_titles: Vec::new(), rows }
     }
@@ -175,7 +184,7 @@ mod tests {
         let saved = "\nSent;Recipient;EMAIL;file;record\nyes;Weber, Tom;t@x.org;a.jpg;r1\n;;;;\n";
         let mut table = Table::parse(saved).unwrap();
         table.rows.extend(table_of("ida").rows);
-        let expected = "recipient,email,file,record,Sent\n\"Weber, Tom\",t@x.org,a.jpg,r1,yes\nida,ida,ida,ida,\n";
+        let expected = "recipient,email,file,record,Sent\n\"Weber, Tom\",t@x.org,a.jpg,r1,yes\nida,ida,ida,r,\n";
         assert_eq!(table.to_file().unwrap(), expected.as_bytes());
         let error =
             Table::parse("recipient,email,file,record\nWeber, Tom,t@x.org,a.jpg,r1").unwrap_err();

@@ -665,8 +665,8 @@ fn describe_columns(list: &RecipientList) -> String {
         [title] => format!("the names are from the column \"{title}\""),
         titles => format!("the names are from the columns \"{}\"", titles.join("\" and \"")),
     };
-    match &list.address_column {
-        Some(title) => format!("{names}, and the addresses are from the column \"{title}\""),
-        None => format!("{names}, and no column has addresses"),
+    match list.address_columns.join("\" or \"").as_str() {
+        "" => format!("{names}, and no column has addresses"),
+        titles => format!("{names}, and the addresses are from the column \"{titles}\""),
     }
 }

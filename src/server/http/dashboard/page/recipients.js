@@ -18,7 +18,7 @@ let file = null;
 export const hasRecipients = () => file !== null || textarea.value.trim() !== "";
 
 /**
- * Parses the list as it is now. Returns `{format, name_columns, address_column, warnings,
+ * Parses the list as it is now. Returns `{format, name_columns, address_columns, warnings,
  * recipients: {name, email?, for, directory, suffix}[]}`.
  */
 export function readRecipients(signal) {
@@ -34,11 +34,10 @@ export function readRecipients(signal) {
 export const addressNote = ({ name, email }) => (email && !name.includes(email) ? h("small", {}, ` ${email}`) : null);
 
 /** Says how the node has read the list. */
-function reading({ format, name_columns, address_column }) {
+function reading({ format, name_columns, address_columns }) {
   if (format === "lines") return "read as one name on each line; a comma is part of the name";
-  const names = name_columns.length && `the names from ${name_columns.map((title) => `“${title}”`).join(" and ")}`;
-  const addresses = address_column && `the addresses from “${address_column}”`;
-  return `read as a table, with ${[names, addresses].filter(Boolean).join(", and ")}`;
+  const source = (what, titles, word) => titles.length && `the ${what} from ${titles.map((title) => `“${title}”`).join(` ${word} `)}`;
+  return `read as a table, with ${[source("names", name_columns, "and"), source("addresses", address_columns, "or")].filter(Boolean).join(", and ")}`;
 }
 
 async function showList({ signal, progress, show }) {

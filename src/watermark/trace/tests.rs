@@ -1,5 +1,7 @@
 //! Traces forgeries, collusions and everyday leaks of real photos.
 
+mod gate;
+
 use image::codecs::jpeg::JpegEncoder;
 use image::imageops::{FilterType, crop_imm, flip_horizontal, replace, resize, rotate90};
 use image::{DynamicImage, GrayImage, Luma};

@@ -565,8 +565,7 @@ pub struct NodeReport {
     /// The node's stegcluster version.
     pub version: String,
     /// The format of the node's data and messages.
-    #[schema(required)]
-    pub format: Option<u32>,
+    pub format: u32,
     /// The path of the data directory on the node's machine.
     pub data_dir: String,
     /// Where the node reads the cluster's secret.

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::peer::link::{Lane, Link, LinkPool};
+use stegcluster_cluster::peer::link::{Lane, Link, Links};
 use stegcluster_config::datadir::DataDir;
 use stegcluster_platform::auth::{Keyring, PeerAuth};
 use stegcluster_platform::net::faults::FaultGate;
@@ -66,7 +66,7 @@ fn start_impostor(cluster: &Cluster) -> Process {
 /// Returns a link from a node called `name` that has no credential.
 fn anonymous_link(runtime: &Runtime, name: &str, raft_port: u16) -> Link {
     let sender = LocalPeer::new(name.parse().unwrap());
-    LinkPool::new(RaftRt::new(runtime.handle().clone()), sender, FaultGate::default())
+    Links::new(RaftRt::new(runtime.handle().clone()), sender, FaultGate::default())
         .with_trust(PeerAuth::Secret(Keyring::default()))
         .to(format!("127.0.0.1:{raft_port}"), Lane::Service)
 }

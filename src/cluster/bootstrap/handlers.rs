@@ -13,7 +13,7 @@ use stegcluster_platform::auth::{Keyring, PeerAuth, SecretText};
 use super::message::{FETCH, HELLO, HelloResponse, instance_digest};
 use super::{Bootstrap, BootstrapConfig, Founder, greet};
 use crate::peer::envelope::{Envelope, LocalPeer};
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Links};
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::{Consensus, ConsensusCell};
 
@@ -29,7 +29,7 @@ const PENDING_WARNING: &str = "pending founders";
 /// other code sends the secret.
 pub(crate) async fn hand_out_secret(
     config: &ServeConfig,
-    links: &LinkPool,
+    links: &Links,
     envelope: &Envelope,
 ) -> Option<SecretText> {
     if !envelope.is_unauthenticated() {
@@ -104,7 +104,7 @@ impl Bootstrap {
         let addr = listed.map_or(&founder.raft_addr, |peer| &peer.raft_addr);
         // That node cannot accept a connection with the secret yet.
         let sender = LocalPeer::new(self.config.id.clone());
-        let anonymous = LinkPool::new(self.links.rt().clone(), sender, self.links.faults().clone())
+        let anonymous = Links::new(self.links.rt().clone(), sender, self.links.faults().clone())
             .with_trust(PeerAuth::Secret(Keyring::default()));
         match greet(&anonymous.to_node(name, addr, Lane::Service)).await {
             Ok(hello)

@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use super::BootstrapError;
 use super::message::{HELLO, HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::peer::PeerError;
-use crate::peer::link::{Lane, Link, LinkPool};
+use crate::peer::link::{Lane, Link, Links};
 
 /// Includes the leader's checks of other nodes, and its commit.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ pub(crate) async fn greet(link: &Link) -> Result<HelloResponse, PeerError> {
 /// # Errors
 /// No node granted an id. The error has a member's response, if there was one.
 pub async fn request_raft_id(
-    links: &LinkPool,
+    links: &Links,
     join: &JoinRequest,
     addrs: &[String],
 ) -> Result<JoinGrant, BootstrapError> {
@@ -74,7 +74,7 @@ fn summarise(errors: Vec<PeerError>) -> BootstrapError {
 
 /// Sends a join request to `addr`, following at most one redirect to the leader.
 pub(crate) async fn send_join(
-    links: &LinkPool,
+    links: &Links,
     addr: &str,
     join: &JoinRequest,
     timeout: Duration,

@@ -9,7 +9,7 @@ use stegcluster_platform::auth::SecretText;
 use stegcluster_types::Digest;
 
 use crate::peer::addresses::Location;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::state::Dismissal;
 use crate::view::Member;
 
@@ -122,7 +122,7 @@ pub struct JoinRequest {
 
 impl JoinRequest {
     /// Returns the request for a Raft id, from the data directory `instance`.
-    pub fn new(config: &ServeConfig, instance: InstanceUuid, links: &LinkPool) -> Self {
+    pub fn new(config: &ServeConfig, instance: InstanceUuid, links: &Links) -> Self {
         Self {
             name: config.id.clone(),
             instance,

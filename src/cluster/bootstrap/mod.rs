@@ -47,7 +47,7 @@ use self::message::instance_digest;
 pub use self::message::{BootstrapConfig, Founder, JoinGrant, JoinRequest};
 use crate::observe::events::EventBus;
 use crate::peer::PeerError;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::state::{Dismissal, PeerRefusal};
 use crate::view::Member;
 
@@ -91,7 +91,7 @@ struct FounderState {
 pub struct Bootstrap {
     config: Arc<ServeConfig>,
     datadir: Arc<DataDir>,
-    links: LinkPool,
+    links: Links,
     events: EventBus,
     warnings: Warnings,
     refusal: PeerRefusal,
@@ -106,7 +106,7 @@ impl Bootstrap {
     pub fn open(
         config: Arc<ServeConfig>,
         datadir: Arc<DataDir>,
-        links: LinkPool,
+        links: Links,
         events: EventBus,
         warnings: Warnings,
         refusal: PeerRefusal,

@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, watch};
 pub use self::rules::FailureKind;
 use crate::observe::events::EventBus;
 use crate::observe::metrics::Metrics;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::view::LeaderView;
 
 /// A request to start an election, because a quorum considers `leader` dead.
@@ -170,7 +170,7 @@ pub struct DetectorContext {
     /// The lower bounds of the detector's [`Timeouts`].
     pub timings: Timings,
     /// The connections for probes, keepalives and suspicion polls.
-    pub links: LinkPool,
+    pub links: Links,
     /// Tells the detector which leader to watch.
     pub views: watch::Receiver<Arc<LeaderView>>,
     /// When Raft last heard from the leader.

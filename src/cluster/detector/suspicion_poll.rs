@@ -20,7 +20,7 @@ use tokio::time::MissedTickBehavior;
 use super::timeouts::Timeouts;
 use super::{DetectorContext, ElectionRequest, Liveness, Suspicion};
 use crate::peer::PROBE;
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Links};
 use crate::peer::routes::{Access, Routes, keepalive_response};
 
 pub const WATCH: &str = "/detector/watch";
@@ -45,7 +45,7 @@ struct SuspicionPollResponse {
 /// checks liveness, and `SUSPECT` asks whether this node also considers the leader dead.
 pub fn mount(
     routes: &mut Routes,
-    links: &LinkPool,
+    links: &Links,
     suspicion: &Suspicion,
     views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::view::LeaderView>>,
     timings: &Timings,

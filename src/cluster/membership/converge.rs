@@ -227,7 +227,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
             reports: reports.borrow_and_update().clone(),
         };
 
-        if !consensus.has_stored_table() || next_step(&table, &config, &best_case).is_some() {
+        if !consensus.has_current_format() || next_step(&table, &config, &best_case).is_some() {
             let cause = match take_step(&members).await {
                 Ok(Progress::Stepped) => {
                     attempts = 0;

@@ -210,7 +210,7 @@ impl Members {
     /// Makes the ledger store its membership table and its format, unless it has done so. The caller
     /// has used [`Self::leader`].
     pub(super) async fn store_table(&self, consensus: &Consensus) -> Result<(), MembersError> {
-        if !consensus.has_stored_table() {
+        if !consensus.has_current_format() {
             let members = MembershipTable::clone(&consensus.table());
             consensus.propose(Command::RaiseFormat { version: FORMAT, members }).await?;
         }

@@ -1,4 +1,4 @@
-//! Addresses other nodes. Begin with [`LinkPool::to`].
+//! Addresses other nodes. Begin with [`Links::to`].
 //!
 //! A [`Link`] leads to one peer on one lane. `call` sends a request on it, `pool` keeps its idle
 //! connections, and `timeouts` adapts each timeout to it.
@@ -30,9 +30,9 @@ use crate::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 /// is enough.
 const RESETS_MAX: usize = 16;
 
-/// The connection pool for all peers. Cheap to clone.
+/// Makes the links to all peers, which share one pool of connections. Cheap to clone.
 #[derive(Clone)]
-pub struct LinkPool {
+pub struct Links {
     rt: RaftRt,
     sender: LocalPeer,
     faults: FaultGate,
@@ -57,8 +57,8 @@ pub(super) struct PeerRoundTrips {
     pub is_measuring: bool,
 }
 
-impl LinkPool {
-    /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
+impl Links {
+    /// Creates links without peer authentication; see [`Self::with_trust`].
     pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
         let trust = PeerAuth::Open;
         let idle = Arc::default();
@@ -172,7 +172,7 @@ impl LinkPool {
 /// Sends messages to one peer on one lane. Cheap to clone.
 #[derive(Clone)]
 pub struct Link {
-    pub(super) links: LinkPool,
+    pub(super) links: Links,
     pub(super) addr: String,
     pub(super) lane: Lane,
     pub(super) to: Option<RaftId>,

@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
     use crate::peer::envelope::LocalPeer;
-    use crate::peer::link::LinkPool;
+    use crate::peer::link::Links;
     use crate::peer::routes::{Access, Routes};
     use crate::peer::testing;
 
@@ -180,7 +180,7 @@ mod tests {
         });
         let (addr, _stop) =
             testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let lanes = [Lane::Raft, Lane::Service].map(|lane| links.to(addr.clone(), lane));
         for link in &lanes {
             let meet = || link.call::<_, ()>("/meet", &(), Duration::from_secs(60));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_platform::clock;
 
-use super::link::{Lane, Link, LinkPool};
+use super::link::{Lane, Link, Links};
 use super::message_log::MessageLine;
 use super::round_trip::{RTO_MAX, RoundTrip};
 use super::{PROBE, PeerError, ROUND_TRIPS_PER_REQUEST};
@@ -18,7 +18,7 @@ use super::{PROBE, PeerError, ROUND_TRIPS_PER_REQUEST};
 const HEDGE_ROUND_TRIPS: f64 = 1.5;
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 
-impl LinkPool {
+impl Links {
     /// Returns the measurements of the link to the Raft address `addr`, if there are any.
     pub fn round_trip(&self, addr: &str) -> Option<RoundTrip> {
         self.round_trips.lock().get(addr)?.estimator.estimate(clock::now())
@@ -200,7 +200,7 @@ mod tests {
         });
         let (addr, _stop) =
             testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let link = links.to(addr, Lane::Raft);
         let earlier: u32 = link.call_hedged("/count", &(), Duration::from_secs(60)).await.unwrap();
         assert_eq!(earlier, 1);

@@ -76,7 +76,7 @@ use crate::ledger::membership::{IdStatus, MembershipTable};
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::addresses::Location;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::peer_status::PeerStatuses;
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::view::{LeaderView, Member};
@@ -128,7 +128,7 @@ pub struct RaftContext {
     /// Writes Raft's log and vote to `store`.
     pub writer: LogWriter,
     /// The connections to the peers, and the runtime for Raft's tasks.
-    pub links: LinkPool,
+    pub links: Links,
     /// Where the peer checks record each member's status.
     pub statuses: PeerStatuses,
     /// The local failure detector's opinion of the leader.
@@ -295,7 +295,7 @@ impl Consensus {
     }
 
     /// Returns the connections to the peers.
-    pub fn links(&self) -> &LinkPool {
+    pub fn links(&self) -> &Links {
         &self.ctx.links
     }
 
@@ -334,8 +334,9 @@ impl Consensus {
         self.membership.table.subscribe()
     }
 
-    /// Returns false until a leader has stored the membership table and [`FORMAT`] in the ledger.
-    pub fn has_stored_table(&self) -> bool {
+    /// Returns true once a leader has stored [`FORMAT`] in the ledger, and with it the membership
+    /// table.
+    pub fn has_current_format(&self) -> bool {
         *self.membership.format.borrow() >= FORMAT
     }
 

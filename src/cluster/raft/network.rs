@@ -33,7 +33,7 @@ use super::types::{
 };
 use crate::observe::history::HistoryRecorder;
 use crate::peer::PeerError;
-use crate::peer::link::{Lane, Link, LinkPool};
+use crate::peer::link::{Lane, Link, Links};
 
 /// A follower has this many heartbeat intervals to store a batch of entries.
 const HEARTBEATS_PER_APPEND_TIMEOUT: u32 = 2;
@@ -47,7 +47,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// openraft's network factory: creates a [`RaftClient`] for each peer.
 pub struct Network {
-    pub links: LinkPool,
+    pub links: Links,
     pub denials: VoteDenials,
     pub rollback: Arc<RollbackGuard>,
     pub log: LogStore,

@@ -392,7 +392,7 @@ mod tests {
     use super::*;
     use crate::peer::envelope::LocalPeer;
     use crate::peer::frames::{FrameReader, encode_frame};
-    use crate::peer::link::{Lane, LinkPool};
+    use crate::peer::link::{Lane, Links};
     use crate::peer::routes::{Access, Rejection, Routes, streamed};
     use crate::peer::testing;
     use crate::raft::testing::{append_request, log_id as id};
@@ -413,7 +413,7 @@ mod tests {
 
     struct FakeFollower {
         link: Link,
-        links: LinkPool,
+        links: Links,
         unary_calls: Arc<AtomicUsize>,
         messages: watch::Receiver<usize>,
         _stop: CancellationToken,
@@ -462,7 +462,7 @@ mod tests {
             async move { Ok::<_, Rejection>(streamed(responses)) }
         });
         let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let links = Links::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         links.traffic().set_names([(addr.clone(), "n2".parse().unwrap())].into());
         let link = links.to(addr, Lane::Raft);
         FakeFollower { link, links, unary_calls, messages, _stop: stop }

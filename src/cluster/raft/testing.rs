@@ -16,7 +16,7 @@ use super::types::{AppendRequest, Entry, LogId, Vote};
 use super::{Consensus, RaftContext};
 use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::store::{Disk, LogWriter, Store};
 use crate::view::Member;
 pub use crate::view::testing::member;
@@ -28,7 +28,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
     let cluster = ClusterUuid(clock::uuid_v4());
     let sender = LocalPeer::new(me.name.clone());
     sender.join(cluster, me.raft_id);
-    let links = LinkPool::new(rt, sender, FaultGate::default());
+    let links = Links::new(rt, sender, FaultGate::default());
     let Member { http_addr, raft_addr, .. } = me.clone();
     links.move_to(Location { http_addr, raft_addr, process: None });
     let metrics = Arc::default();

@@ -22,7 +22,7 @@ use crate::observe::events::EventBus;
 use crate::observe::metrics::Metrics;
 use crate::peer::PeerError;
 use crate::peer::envelope::LocalPeer;
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Links};
 use crate::peer::routes::Routes;
 use crate::peer::testing::serve;
 use crate::store::{LogWriter, MemoryStore, Store};
@@ -64,7 +64,7 @@ async fn only_the_leader_can_transfer_leadership() {
 
     let sender = LocalPeer::new("n2".parse().unwrap());
     sender.join(consensus.cluster(), RaftId(2));
-    let link = LinkPool::new(rt, sender, FaultGate::default()).to(addr, Lane::Raft);
+    let link = Links::new(rt, sender, FaultGate::default()).to(addr, Lane::Raft);
     let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(1, 1), 1, None);
     let response =
         link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(60)).await;

@@ -39,7 +39,7 @@ use crate::observe::events::{EventBus, EventKind};
 use crate::observe::metrics::Metrics;
 use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
-use crate::peer::link::LinkPool;
+use crate::peer::link::Links;
 use crate::peer::routes::Routes;
 use crate::peer_status::PeerStatuses;
 use crate::raft::{self, Consensus, ConsensusCell, TransferError};
@@ -59,7 +59,7 @@ pub struct Replica {
     /// The runtime for consensus tasks, which must never block.
     pub rt: RaftRt,
     /// The connections to the peers.
-    pub links: LinkPool,
+    pub links: Links,
     /// What each peer has last reported about itself.
     pub statuses: PeerStatuses,
     /// Empty until the node has a cluster and Raft has started.
@@ -118,7 +118,7 @@ impl Replica {
     ) -> Result<Self, NodeError> {
         let config = Arc::new(config.clone());
         let sender = LocalPeer::new(config.id.clone());
-        let links = LinkPool::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
+        let links = Links::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
         links.move_to(Location::at_start(&config));
         let events = EventBus::new(config.id.clone());
         let warnings = Warnings::default();

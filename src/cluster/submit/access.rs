@@ -142,14 +142,14 @@ mod tests {
 
     use super::*;
     use crate::peer::envelope::LocalPeer;
-    use crate::peer::link::LinkPool;
+    use crate::peer::link::Links;
     use crate::store::MemoryStore;
     use crate::view::LeaderView;
 
     /// The caller must keep the returned sender alive, or the view channel closes.
     fn unjoined() -> (ClusterLedger, watch::Sender<Arc<LeaderView>>) {
         let handle = tokio::runtime::Handle::current();
-        let links = LinkPool::new(
+        let links = Links::new(
             RaftRt::new(handle),
             LocalPeer::new("n1".parse().unwrap()),
             FaultGate::default(),

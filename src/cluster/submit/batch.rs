@@ -390,7 +390,7 @@ mod tests {
 
     use super::*;
     use crate::peer::envelope::LocalPeer;
-    use crate::peer::link::{Lane, LinkPool};
+    use crate::peer::link::{Lane, Links};
     use crate::peer::routes::{Access, Routes};
     use crate::peer::testing;
 
@@ -433,7 +433,7 @@ mod tests {
         });
         let (addr, stop) = testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
         let links =
-            LinkPool::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+            Links::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let leader = LeaderHandle::Remote(links.to(addr, Lane::Service));
         FakeLeader {
             batcher: Batcher::new(rt, CodecBacklog::default()),

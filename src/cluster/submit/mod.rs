@@ -24,7 +24,7 @@ use stegcluster_platform::clock;
 use crate::detector::health::Health;
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Links};
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::{Consensus, ConsensusCell};
 use stegcluster_api::ident::{NodeName, RaftId, RecordId};
@@ -65,7 +65,7 @@ pub enum SubmitError {
 pub struct Submitter {
     cell: ConsensusCell,
     views: watch::Receiver<Arc<LeaderView>>,
-    links: LinkPool,
+    links: Links,
     batcher: Batcher,
     health: Health,
 }
@@ -75,7 +75,7 @@ impl Submitter {
     pub fn new(
         cell: ConsensusCell,
         views: watch::Receiver<Arc<LeaderView>>,
-        links: LinkPool,
+        links: Links,
         health: Health,
         backlog: CodecBacklog,
     ) -> Self {

@@ -11,7 +11,7 @@ use stegcluster_api::admin::Direction;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::ledger::Command;
 use stegcluster_cluster::ledger::export::export;
-use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_cluster::peer::link::{Lane, Links};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::Column;
 use stegcluster_cluster::view::Member;
@@ -73,7 +73,7 @@ enum Ending {
 async fn send(replica: Replica, to: Member, body: Vec<u8>, ending: Ending, timeout: Duration) {
     // Bypass the leader's fault gate, which blocks its traffic to this follower.
     let links =
-        LinkPool::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
+        Links::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
     let link = links.to_member(to.raft_id, &to.raft_addr, Lane::Snapshot);
     let (sender, mut chunks) = mpsc::channel(2);
     process::spawn(async move {

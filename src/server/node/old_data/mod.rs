@@ -33,7 +33,7 @@ use crate::rocks::{RequiredFiles, RocksStore};
 
 /// An empty file in a store that this version has created or upgraded. It saves later starts from
 /// reading the log.
-const CURRENT_FILE: &str = "UPGRADED";
+const UPGRADED_FILE: &str = "UPGRADED";
 /// An empty file by which 0.5.0 to 0.7.0 noted that a store is not from before 0.4.0.
 const CHECKED_FILE: &str = "CHECKED";
 /// The copy of the data directory from before its upgrade. It is inside, because the data directory
@@ -95,7 +95,7 @@ enum Plan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
     KeepCopy,
-    /// See [`with_unused_secret`].
+    /// See [`bootstrap_with_unused_secret`].
     EraseUnusedSecret,
     RewriteEntries,
     RaiseFormat,
@@ -150,7 +150,7 @@ pub fn require_current(dir: &Path) -> Result<(), OldDataError> {
 /// Notes that the store in `dir` has no old entries. Blocks on the disk.
 pub(super) fn mark_current(dir: &Path) {
     // After a failure, the next start only reads the log again.
-    let _ = fs::File::create(dir.join(STORE_DIR).join(CURRENT_FILE));
+    let _ = fs::File::create(dir.join(STORE_DIR).join(UPGRADED_FILE));
 }
 
 /// Returns true for the copy that [`delete_copy_later`] deletes.
@@ -186,7 +186,7 @@ fn delete_copy(copy: &Path) -> io::Result<()> {
 }
 
 /// Returns true if `dir` has a node's files, in a format that this version may know.
-fn is_readable(dir: &Path) -> bool {
+fn has_supported_node(dir: &Path) -> bool {
     match DataDir::peek(dir) {
         Ok(Some(_)) | Err(DataDirError::Corrupt { .. }) => true,
         Ok(None) => dir.join(DURABLE_SEQ_FILE).exists(),
@@ -197,12 +197,12 @@ fn is_readable(dir: &Path) -> bool {
 /// Returns true if `dir` has a store that may have old entries.
 fn has_unread_store(dir: &Path) -> bool {
     let store = dir.join(STORE_DIR);
-    store.exists() && !store.join(CURRENT_FILE).exists() && is_readable(dir)
+    store.exists() && !store.join(UPGRADED_FILE).exists() && has_supported_node(dir)
 }
 
 /// Returns what `dir` still needs. Changes nothing.
 fn plan(dir: &Path) -> Plan {
-    if is_readable(dir) && has_files_before_0_4_0(dir) {
+    if has_supported_node(dir) && has_files_before_0_4_0(dir) {
         return Plan::Backup;
     }
     let store = if has_unread_store(dir) { read_store(dir).ok() } else { None };
@@ -211,13 +211,13 @@ fn plan(dir: &Path) -> Plan {
     }
     let mut actions = Vec::new();
     // This must come before any action that marks the store.
-    if has_unread_store(dir) && with_unused_secret(dir).is_some() {
+    if has_unread_store(dir) && bootstrap_with_unused_secret(dir).is_some() {
         actions.push(Action::EraseUnusedSecret);
     }
     if store == Some(StoreAge::HasOldEntries) {
         actions.push(Action::RewriteEntries);
     }
-    if with_older_format(dir).is_some() {
+    if identity_in_older_format(dir).is_some() {
         actions.push(Action::RaiseFormat);
     }
     if !actions.is_empty() && !dir.join(KEPT_COPY).exists() {
@@ -248,14 +248,14 @@ impl Action {
                 Err(error) => return Err(error.into()),
             },
             Self::EraseUnusedSecret => {
-                if let Some(mut bootstrap) = with_unused_secret(dir) {
+                if let Some(mut bootstrap) = bootstrap_with_unused_secret(dir) {
                     let mut chosen = bootstrap["chosen"].take();
                     chosen["secret"] = json!("");
                     save_json(dir, BOOTSTRAP_FILE, &json!({"chosen": chosen}))?;
                 }
             }
             Self::RaiseFormat => {
-                if let Some(old) = with_older_format(dir) {
+                if let Some(old) = identity_in_older_format(dir) {
                     save_json(dir, IDENTITY_FILE, &Identity { format: FORMAT, ..old })?;
                 }
             }
@@ -266,7 +266,7 @@ impl Action {
 }
 
 /// Returns the identity, if it has an older format.
-fn with_older_format(dir: &Path) -> Option<Identity> {
+fn identity_in_older_format(dir: &Path) -> Option<Identity> {
     DataDir::peek(dir).ok().flatten().filter(|identity| identity.format < FORMAT)
 }
 
@@ -280,7 +280,7 @@ fn read_settings(dir: &Path) -> Option<Value> {
 
 /// Returns `bootstrap.json`, if it has a secret that the cluster has never used. Up to 0.5.0, nodes
 /// with certificates ignored that secret, and a founder whose certificate was revoked still has it.
-fn with_unused_secret(dir: &Path) -> Option<Value> {
+fn bootstrap_with_unused_secret(dir: &Path) -> Option<Value> {
     let bootstrap = read_json(dir, BOOTSTRAP_FILE)?;
     // 0.6.0 and 0.7.0 noted here that the secret was in use.
     let is_old = bootstrap["uses_secret"] != true;
@@ -297,7 +297,7 @@ fn with_unused_secret(dir: &Path) -> Option<Value> {
 }
 
 fn has_files_before_0_4_0(dir: &Path) -> bool {
-    with_older_format(dir).is_some_and(|identity| identity.format < FORMAT_WITH_TABLE)
+    identity_in_older_format(dir).is_some_and(|identity| identity.format < FORMAT_WITH_TABLE)
         || read_settings(dir).is_some_and(|settings| settings["restrictions"].is_null())
         || PROTECTION_FILES.iter().any(|file| dir.join(file).exists())
         || has_old_options(&dir.join(STORE_DIR))

@@ -14,7 +14,7 @@ use stegcluster_api::ident::{FORMAT, InstanceUuid};
 use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::peer::link::LinkPool;
+use stegcluster_cluster::peer::link::Links;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
@@ -85,12 +85,9 @@ fn request_identity(
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let instance = InstanceUuid(clock::uuid_v4());
     let former = quarantine.cluster().zip(quarantine.raft_id());
-    let links = LinkPool::new(
-        runtimes.raft.clone(),
-        LocalPeer::new(config.id.clone()),
-        FaultGate::default(),
-    )
-    .with_trust(credentials.peer_auth());
+    let links =
+        Links::new(runtimes.raft.clone(), LocalPeer::new(config.id.clone()), FaultGate::default())
+            .with_trust(credentials.peer_auth());
     links.move_to(Location::at_start(config));
     let join = JoinRequest { former, ..JoinRequest::new(config, instance, &links) };
     let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();

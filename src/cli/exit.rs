@@ -86,6 +86,7 @@ pub fn from_error(error: &anyhow::Error) -> Code {
     }
     match error.downcast_ref::<ServeError>() {
         Some(ServeError::Node(error)) => from_node_error(error),
+        Some(ServeError::OldData(error)) if error.is_disk_full() => FAILED,
         Some(ServeError::Cover { .. } | ServeError::OldData(_)) => USAGE,
         None if error.is::<ConfigError>() => USAGE,
         Some(ServeError::Signals(_)) | None => FAILED,
@@ -247,6 +248,28 @@ mod tests {
             let codes = codes(command, command.get_name());
             assert!(codes.is_sorted_by(|a, b| a.0 < b.0), "{}", command.get_name());
             assert_eq!(codes[0].0, OK, "{}", command.get_name());
+        }
+    }
+
+    #[test]
+    fn full_disk_during_an_upgrade_lets_a_supervisor_try_again() {
+        use std::io::{Error, ErrorKind};
+
+        use stegcluster_cluster::store::StoreError;
+        use stegcluster_server::node::old_data::{Cause, OldDataError};
+
+        let code = |error| from_error(&ServeError::OldData(error).into());
+        let causes: [(fn() -> Cause, Code); 3] = [
+            (|| Error::from(ErrorKind::StorageFull).into(), FAILED),
+            (|| StoreError::Full(String::new()).into(), FAILED),
+            (|| Error::from(ErrorKind::PermissionDenied).into(), USAGE),
+        ];
+        for (cause, expected) in causes {
+            assert_eq!(
+                code(OldDataError::NotUpgraded { dir: "d".into(), cause: cause() }),
+                expected
+            );
+            assert_eq!(code(OldDataError::NoBackup { dir: "d".into(), cause: cause() }), expected);
         }
     }
 

@@ -27,6 +27,8 @@ const REMEMBERED_MAX: usize = 256;
 /// In the state directory, this has a symbolic link to each directory that `start-over` has set
 /// aside.
 const SET_ASIDE_DIR: &str = "set-aside";
+/// Likewise, this has a link to each data directory that has become a backup.
+const CONVERTED_DIR: &str = "converted";
 /// Likewise, this has a link to the directory of each cluster that `serve --local` has kept.
 const LOCAL_CLUSTERS_DIR: &str = "local-clusters";
 /// In the state directory, this has the log files of the nodes.
@@ -89,17 +91,27 @@ impl UserDirs {
 
     /// Remembers that `serve --local` keeps a cluster in `dir`. Blocks on the disk.
     pub fn remember_local_cluster(&self, dir: &Path) -> std::io::Result<()> {
-        let dir = std::path::absolute(dir)?;
-        if self.local_clusters().contains(&dir) {
-            Ok(())
-        } else {
-            self.add_link(LOCAL_CLUSTERS_DIR, &dir)
-        }
+        self.add_link_once(LOCAL_CLUSTERS_DIR, dir)
+    }
+
+    /// Remembers that the data directory `dir` has become a backup. Blocks on the disk.
+    pub fn remember_converted(&self, dir: &Path) -> std::io::Result<()> {
+        self.add_link_once(CONVERTED_DIR, dir)
+    }
+
+    /// Returns the directories of [`Self::remember_converted`]. Blocks on the disk.
+    pub fn converted(&self) -> Vec<PathBuf> {
+        self.link_targets(CONVERTED_DIR).collect()
     }
 
     /// Returns the directories of [`Self::remember_local_cluster`]. Blocks on the disk.
     pub(super) fn local_clusters(&self) -> Vec<PathBuf> {
         self.link_targets(LOCAL_CLUSTERS_DIR).collect()
+    }
+
+    fn add_link_once(&self, subdir: &str, dir: &Path) -> std::io::Result<()> {
+        let dir = std::path::absolute(dir)?;
+        if self.link_targets(subdir).contains(&dir) { Ok(()) } else { self.add_link(subdir, &dir) }
     }
 
     fn add_link(&self, subdir: &str, target: &Path) -> std::io::Result<()> {

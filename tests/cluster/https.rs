@@ -96,7 +96,6 @@ fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     let data_dir = DataDir::open(&cluster.nodes[0].data_dir, &"n1".parse().unwrap()).unwrap();
     let state: Value = data_dir.load(BOOTSTRAP_FILE).unwrap().unwrap();
     data_dir.save(BOOTSTRAP_FILE, &json!({ "chosen": state["chosen"] })).unwrap();
-    fs::remove_file(data_dir.store().join("UPGRADED")).unwrap();
     drop(data_dir);
     assert!(stored_secret(&cluster.nodes[0].data_dir).is_some());
     assert_fails(&with_tls, &["has no secret", "--cluster-secret-file"]);

@@ -368,8 +368,10 @@ impl Bootstrap {
         };
         let ids = config.founders.iter().map(|founder| founder.raft_id);
         let pending = ids.filter(|id| *id != raft_id).collect();
-        self.update(|state| *state = FounderState { chosen: Some(config.clone()), pending })
-            .await?;
+        self.update(|state| {
+            *state = FounderState { chosen: Some(config.clone()), pending, uses_secret: true }
+        })
+        .await?;
 
         let BootstrapConfig { cluster, founders, secret } = config;
         let members = founders.iter().map(|founder| founder.name.clone()).collect_vec();

@@ -84,6 +84,9 @@ struct FounderState {
     /// The founders that have not connected with the secret yet. Only they can fetch it.
     #[serde(default)]
     pending: BTreeSet<RaftId>,
+    /// True if the cluster has used the secret in `chosen`. Only the server's `old_data` reads this.
+    #[serde(default)]
+    uses_secret: bool,
 }
 
 /// Finds or forms a cluster: see [`Bootstrap::run`]. Clones share their state.
@@ -178,7 +181,10 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
     };
     let secret = stored_secret(datadir.path()).unwrap_or_default();
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
-    datadir.save(BOOTSTRAP_FILE, &FounderState { chosen, pending: BTreeSet::new() })?;
+    datadir.save(
+        BOOTSTRAP_FILE,
+        &FounderState { chosen, pending: BTreeSet::new(), uses_secret: true },
+    )?;
     identity.cluster_uuid = Some(cluster);
     datadir.save_identity(&identity)?;
     Ok(cluster)

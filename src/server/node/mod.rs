@@ -50,6 +50,7 @@ use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore};
 use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_config::saved::SavedSettings;
 use stegcluster_config::stored::{NodeData, Stored, inspect};
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Lifetime, ServeConfig};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
@@ -120,11 +121,7 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
-    old_data::upgrade(&config.data_dir).map_err(|error| match error {
-        // A full disk has an exit code after which a supervisor tries again.
-        OldDataError::Lock(error) => ServeError::Node(error.into()),
-        error => ServeError::OldData(error),
-    })?;
+    upgrade_data_dir(&config)?;
     let stored = inspect(&config.data_dir);
     if let Some(cause) = check_corruption(&config, &stored).map_err(NodeError::from)?
         && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
@@ -143,6 +140,19 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
             Ok(ExitReason::Restart)
         }
     }
+}
+
+/// Runs [`old_data::upgrade`], if the data directory is this node's. Blocks on the disk.
+pub fn upgrade_data_dir(config: &ServeConfig) -> Result<(), ServeError> {
+    DataDir::check_owner(&config.data_dir, &config.id).map_err(NodeError::from)?;
+    let result = old_data::upgrade(&config.data_dir);
+    // Such a directory keeps its names, so a later erasure must list it.
+    if let Err(OldDataError::BecameBackup { dir, .. }) = &result
+        && let Err(cause) = UserDirs::of_this_process().remember_converted(dir)
+    {
+        tracing::warn!(%cause, "an erasure will not list {}; delete it once it is restored", dir.display());
+    }
+    result.map_err(ServeError::OldData)
 }
 
 /// Returns the error with which a node exits that has failed with `error`. If the node's data is
@@ -321,8 +331,8 @@ impl Node {
         cover: Bytes,
         credentials: NodeCredentials,
     ) -> Result<(Self, Arc<dyn Store>), OpenError> {
-        // Open the ports first: a port in use is the most common mistake, and so far only the
-        // directory and its identity have been written.
+        // Open the ports first: a port in use is the most common mistake. So far, a new
+        // directory has only its identity, and an old one has only been upgraded.
         let port_error = |error| OpenError::BeforeStore(NodeError::Listen(error));
         let raft_listener = if config.has_raft_port() {
             let listening = net::listen(config.raft_listen, "Raft port");

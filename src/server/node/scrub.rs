@@ -179,7 +179,11 @@ impl Scrubber {
         let dir = self.replica.config.data_dir.clone();
         let user = UserDirs::of_this_process();
         let list = move || {
-            std::io::Result::Ok((old_copies(&dir)?, set_aside_dirs(&dir, user.set_aside())?))
+            // A new node may have taken the place of a converted directory.
+            let converted =
+                user.converted().into_iter().filter(|it| super::old_data::needs_backup(it));
+            let others = user.set_aside().into_iter().chain(converted).collect();
+            std::io::Result::Ok((old_copies(&dir)?, set_aside_dirs(&dir, others)?))
         };
         let (copies, set_aside) = match self.replica.rt.blocking(list).await {
             Ok(dirs) => dirs,
@@ -199,9 +203,9 @@ impl Scrubber {
         if !set_aside.is_empty() {
             let paths = set_aside.iter().map(|path| path.display()).join(", ");
             reasons.push(format!(
-                "has data from before `start-over`; delete {paths}, because the erased name may \
-                 still be there. If you are sure that this data never contained the name, you can \
-                 move it to another directory instead"
+                "has data from before `start-over` or an upgrade; delete {paths}, because the erased \
+                 name may still be there. If you are sure that this data never contained the name, \
+                 you can move it to another directory instead"
             ));
         }
         if reasons.is_empty() {

@@ -1,5 +1,4 @@
-//! Opens the data directories of earlier versions. No other module knows their formats. Begin with
-//! [`upgrade`].
+//! Opens the data directories of earlier versions. Begin with [`upgrade`].
 //!
 //! - A directory of 0.4.0 or later is upgraded in place, in the [`Action`]s that it needs. A copy of
 //!   it stays until the node works.
@@ -8,27 +7,35 @@
 //!
 //! Each action is atomic, and [`plan`] derives the remaining ones from the files. So the next start
 //! finishes an upgrade that was killed. `entries` has the old forms of what is in the database.
+//!
+//! Four other places know something of old directories:
+//!
+//! - `packaging/debian/postinst` names the directory of 0.4.0, which a node would not find.
+//! - `PeerHistory::NotSaved` in the crate `config` asks for the peers that 0.4.0 did not save. No
+//!   upgrade can do without them, and a member that has lost its settings needs them too.
+//! - `config::saved` has defaults for the fields that old settings lack, because the settings are
+//!   resolved before this module runs.
+//! - `uses_secret` in `bootstrap.json` tells this module that a founder's secret is in use.
 
 mod backup;
 mod entries;
+mod error;
 #[cfg(test)]
 mod tests;
 
-use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{fs, io};
 
 use serde_json::{Value, json};
-use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::ident::{FORMAT, counted};
-use stegcluster_cluster::ledger::backup::BackupHeader;
-use stegcluster_cluster::replica::Replica;
-use stegcluster_cluster::store::{Disk, Store as _, StoreError, WatchedStore, WriteDurability};
+use stegcluster_api::ident::FORMAT;
+use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::store::{Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_config::datadir::{
     self, BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDir, DataDirError, IDENTITY_FILE, Identity,
     SECRET_FILE, SETTINGS_COPY_FILE, SETTINGS_FILE, STORE_DIR, load_json, save_json,
 };
 
+pub use self::error::{Cause, Conversion, OldDataError};
 use crate::rocks::{RequiredFiles, RocksStore};
 
 /// An empty file in a store that this version has created or upgraded. It saves later starts from
@@ -46,43 +53,6 @@ const FORMAT_WITH_TABLE: u32 = 4;
 /// The empty files by which version 0.3.0 recorded a node's protection.
 const PROTECTION_FILES: [&str; 3] =
     ["requires-certificates", "requires-secret-file", "requires-tokens"];
-
-/// Why a node cannot run with an old data directory.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum OldDataError {
-    #[error(
-        "data directory {} is from version 0.3.0 or older, so its ledger must move to a new cluster. \
-         Its {} and {} are now in the backup {}. Copy that file to a private place outside the \
-         directory. If the cluster had other nodes, do the same there, and restore their backups \
-         too: each may have records that the others lack. To restore the copy, {}",
-        dir.display(), counted(*records, "record"), counted(*keys, "watermark key"),
-        backup.display(), Step::RestoreBackup(NodeRef::in_dir(dir))
-    )]
-    BecameBackup { dir: PathBuf, backup: PathBuf, records: u64, keys: usize },
-    #[error(
-        "data directory {} is from version 0.3.0 or older, and its ledger cannot be saved as a \
-         backup: {cause}. Its data is unchanged. Check that the disk has room for two more copies \
-         of it, or use the directory of another node",
-        dir.display()
-    )]
-    NoBackup { dir: PathBuf, cause: String },
-    #[error(
-        "data directory {} is from an earlier version, and cannot be upgraded: {cause}. Nothing is \
-         lost. Check that the disk has room for a copy of it, and start the node again",
-        dir.display()
-    )]
-    NotUpgraded { dir: PathBuf, cause: String },
-    #[error(
-        "data directory {} is from an earlier version; nothing was changed. Start its node once \
-         with this version, which needs no quorum to upgrade the directory. Then stop the node, and \
-         repeat this command",
-        dir.display()
-    )]
-    NeedsUpgrade { dir: PathBuf },
-    #[error(transparent)]
-    Lock(#[from] DataDirError),
-}
 
 /// What a data directory needs before this version can use it.
 #[derive(Debug, PartialEq, Eq)]
@@ -108,42 +78,62 @@ enum Action {
 /// # Errors
 /// See [`OldDataError`]. Missing and corrupt files are left to the code that opens the directory.
 pub fn upgrade(dir: &Path) -> Result<(), OldDataError> {
-    if !has_unread_store(dir) && plan(dir) == Plan::InPlace(Vec::new()) {
+    if !has_unread_store(dir) && plan(dir)? == Plan::InPlace(Vec::new()) {
         return Ok(());
     }
-    let _lock = datadir::lock(dir)?;
+    let _lock = datadir::lock(dir).map_err(NodeError::from)?;
     let owned = dir.to_owned();
-    match plan(dir) {
+    match plan(dir)? {
         Plan::InPlace(actions) => {
             let result = actions.into_iter().try_for_each(|action| action.run(dir));
-            result
-                .map_err(|cause| OldDataError::NotUpgraded { dir: owned, cause: cause.to_string() })
+            result.map_err(|cause| OldDataError::NotUpgraded { dir: owned, cause })
         }
         Plan::Backup => Err(match convert_to_backup(dir) {
-            Ok(header) => OldDataError::BecameBackup {
-                backup: dir.join(backup::FILE),
-                dir: owned,
-                records: header.state.head.records,
-                keys: header.key_ids.len(),
-            },
-            Err(cause) => OldDataError::NoBackup { dir: owned, cause: cause.to_string() },
+            Ok(saved) => OldDataError::BecameBackup { dir: owned, saved: Box::new(saved) },
+            Err(cause) => OldDataError::NoBackup { dir: owned, cause },
         }),
     }
 }
 
-fn convert_to_backup(dir: &Path) -> Result<BackupHeader, Box<dyn Error>> {
+/// Returns true if [`upgrade`] would turn `dir` into a backup. Changes nothing. Blocks on the disk.
+pub fn needs_backup(dir: &Path) -> bool {
+    matches!(plan(dir), Ok(Plan::Backup))
+}
+
+/// Gives today's form to the entries of `store`, which is that of `dir` and was opened with a loss.
+/// [`upgrade`] has to skip such a store. Blocks on the disk.
+pub(super) fn finish_upgrade(dir: &Path, store: &dyn Store) -> Result<(), OldDataError> {
+    let failed = |cause| store_error(dir, cause);
+    match age(dir, store).map_err(failed)? {
+        StoreAge::Before0_4_0 => return Err(OldDataError::NeedsBackup { dir: dir.to_owned() }),
+        StoreAge::HasOldEntries => rewrite_entries(store).map_err(failed)?,
+        StoreAge::Current => {}
+    }
+    mark_current(dir);
+    Ok(())
+}
+
+fn store_error(dir: &Path, cause: StoreError) -> NodeError {
+    match cause {
+        StoreError::Full(_) => NodeError::from_store(dir, &cause),
+        cause => NodeError::Store { dir: dir.join(STORE_DIR), cause },
+    }
+}
+
+fn convert_to_backup(dir: &Path) -> Result<Conversion, Cause> {
     let work = dir.join(WORK_COPY);
     delete_copy(&work)?;
-    let header = backup::convert(dir, &work);
+    let saved = backup::convert(dir, &work);
     delete_copy(&work)?;
-    header
+    saved
 }
 
 /// Fails if [`upgrade`] would change the data in `dir`. Changes nothing. Blocks on the disk.
 pub fn require_current(dir: &Path) -> Result<(), OldDataError> {
-    match plan(dir) {
+    match plan(dir)? {
         Plan::InPlace(actions) if actions.iter().all(|it| *it == Action::MarkCurrent) => Ok(()),
-        Plan::InPlace(_) | Plan::Backup => Err(OldDataError::NeedsUpgrade { dir: dir.to_owned() }),
+        Plan::InPlace(_) => Err(OldDataError::NeedsUpgrade { dir: dir.to_owned() }),
+        Plan::Backup => Err(OldDataError::NeedsBackup { dir: dir.to_owned() }),
     }
 }
 
@@ -201,17 +191,24 @@ fn has_unread_store(dir: &Path) -> bool {
 }
 
 /// Returns what `dir` still needs. Changes nothing.
-fn plan(dir: &Path) -> Plan {
+///
+/// # Errors
+/// The store cannot be read now, so it is unknown what it needs.
+fn plan(dir: &Path) -> Result<Plan, NodeError> {
     if has_supported_node(dir) && has_files_before_0_4_0(dir) {
-        return Plan::Backup;
+        return Ok(Plan::Backup);
     }
-    let store = if has_unread_store(dir) { read_store(dir).ok() } else { None };
+    let store = match has_unread_store(dir).then(|| read_store(dir)).transpose() {
+        Ok(age) => age,
+        // The node repairs such a store from its peers, or `recover` calls `finish_upgrade`.
+        Err(cause) if cause.is_corruption() => None,
+        Err(cause) => return Err(store_error(dir, cause)),
+    };
     if store == Some(StoreAge::Before0_4_0) {
-        return Plan::Backup;
+        return Ok(Plan::Backup);
     }
     let mut actions = Vec::new();
-    // This must come before any action that marks the store.
-    if has_unread_store(dir) && bootstrap_with_unused_secret(dir).is_some() {
+    if has_supported_node(dir) && has_unused_secret(dir) {
         actions.push(Action::EraseUnusedSecret);
     }
     if store == Some(StoreAge::HasOldEntries) {
@@ -226,11 +223,11 @@ fn plan(dir: &Path) -> Plan {
     if store == Some(StoreAge::Current) {
         actions.push(Action::MarkCurrent);
     }
-    Plan::InPlace(actions)
+    Ok(Plan::InPlace(actions))
 }
 
 impl Action {
-    fn run(self, dir: &Path) -> Result<(), Box<dyn Error>> {
+    fn run(self, dir: &Path) -> Result<(), Cause> {
         match self {
             Self::KeepCopy => {
                 let copy = dir.join(KEPT_COPY);
@@ -241,9 +238,10 @@ impl Action {
                     "upgrading the data directory; its copy stays until the cluster works"
                 );
             }
-            Self::RewriteEntries => match rewrite_entries(dir) {
+            Self::RewriteEntries => match open_for_writing(dir).and_then(|it| rewrite_entries(&it))
+            {
                 Ok(()) => mark_current(dir),
-                // The node finds that too, and repairs its data from its peers.
+                // As in `plan`. The store stays unmarked.
                 Err(error) if error.is_corruption() => {}
                 Err(error) => return Err(error.into()),
             },
@@ -278,11 +276,15 @@ fn read_settings(dir: &Path) -> Option<Value> {
     read_json(dir, SETTINGS_FILE).or_else(|| read_json(dir, SETTINGS_COPY_FILE))
 }
 
+/// Returns true if `dir` has a secret that the node must not use, and that [`upgrade`] erases.
+pub(super) fn has_unused_secret(dir: &Path) -> bool {
+    bootstrap_with_unused_secret(dir).is_some()
+}
+
 /// Returns `bootstrap.json`, if it has a secret that the cluster has never used. Up to 0.5.0, nodes
 /// with certificates ignored that secret, and a founder whose certificate was revoked still has it.
 fn bootstrap_with_unused_secret(dir: &Path) -> Option<Value> {
     let bootstrap = read_json(dir, BOOTSTRAP_FILE)?;
-    // 0.6.0 and 0.7.0 noted here that the secret was in use.
     let is_old = bootstrap["uses_secret"] != true;
     let has_secret = bootstrap["chosen"]["secret"].as_str().is_some_and(|it| !it.is_empty());
     if !is_old || !has_secret || dir.join(SECRET_FILE).exists() {
@@ -325,20 +327,27 @@ enum StoreAge {
 }
 
 fn read_store(dir: &Path) -> Result<StoreAge, StoreError> {
-    let path = dir.join(STORE_DIR);
-    let store = WatchedStore::new(RocksStore::open_intact_part(&path)?, Disk::default());
-    if !path.join(CHECKED_FILE).exists()
-        && (!entries::journal(&store)?.is_empty() || entries::has_old_membership(&store)?)
+    let store = RocksStore::open_intact_part(&dir.join(STORE_DIR))?;
+    age(dir, &WatchedStore::new(store, Disk::default()))
+}
+
+fn age(dir: &Path, store: &dyn Store) -> Result<StoreAge, StoreError> {
+    let is_checked =
+        [CHECKED_FILE, UPGRADED_FILE].iter().any(|it| dir.join(STORE_DIR).join(it).exists());
+    if !is_checked && (!entries::journal(store)?.is_empty() || entries::has_old_membership(store)?)
     {
         return Ok(StoreAge::Before0_4_0);
     }
-    let is_current = entries::rewritten(&store)?.is_empty();
+    let is_current = entries::rewritten(store)?.is_empty();
     Ok(if is_current { StoreAge::Current } else { StoreAge::HasOldEntries })
 }
 
-fn rewrite_entries(dir: &Path) -> Result<(), StoreError> {
+fn open_for_writing(dir: &Path) -> Result<WatchedStore<RocksStore>, StoreError> {
     let required = RequiredFiles { store: true, seq_file: true };
     let store = RocksStore::open_requiring(&dir.join(STORE_DIR), required)?;
-    let store = WatchedStore::new(store, Disk::default());
-    store.write(entries::rewritten(&store)?, WriteDurability::Synced)
+    Ok(WatchedStore::new(store, Disk::default()))
+}
+
+fn rewrite_entries(store: &dyn Store) -> Result<(), StoreError> {
+    store.write(entries::rewritten(store)?, WriteDurability::Synced)
 }

@@ -7,7 +7,7 @@ use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::raft::recover::inspect;
 use stegcluster_cluster::store::{Batch, Column};
 use stegcluster_cluster::watermark_key::WatermarkKey;
-use stegcluster_fixtures::records::record;
+use stegcluster_fixtures::records::{mark_record, record};
 use tempfile::TempDir;
 
 use super::*;
@@ -72,12 +72,12 @@ fn upgrade_that_stops_after_any_action_finishes_at_the_next_start() {
     for done in 0..=actions.len() {
         let temp = directory_with_every_old_form();
         let dir = temp.path();
-        assert_eq!(plan(dir), Plan::InPlace(actions.to_vec()));
+        assert_eq!(plan(dir).unwrap(), Plan::InPlace(actions.to_vec()));
         assert!(require_current(dir).is_err() && stored_secret(dir).is_some());
         actions[..done].iter().for_each(|action| action.run(dir).unwrap());
 
         upgrade(dir).unwrap();
-        assert_eq!(plan(dir), Plan::InPlace(Vec::new()));
+        assert_eq!(plan(dir).unwrap(), Plan::InPlace(Vec::new()));
         assert_eq!(DataDir::peek(dir).unwrap().unwrap().format, FORMAT);
         assert_eq!(stored_secret(dir), None);
         let store = open_store(dir);
@@ -88,7 +88,7 @@ fn upgrade_that_stops_after_any_action_finishes_at_the_next_start() {
         assert_eq!(table.get(&"n3".parse().unwrap()), Some(Membership::Removed));
         assert!(table.status(&"n3".parse().unwrap(), RaftId(3)).is_dismissed());
         // The copy still has the directory as it was.
-        assert_eq!(plan(&dir.join(KEPT_COPY)), Plan::InPlace(actions.to_vec()));
+        assert_eq!(plan(&dir.join(KEPT_COPY)).unwrap(), Plan::InPlace(actions.to_vec()));
     }
 }
 
@@ -114,16 +114,19 @@ fn secret_that_the_cluster_has_used_stays() {
 #[test]
 fn current_directory_is_read_once_and_not_copied() {
     let dir = directory(FORMAT, &[put("a")], &[]);
-    assert_eq!(plan(dir.path()), Plan::InPlace(vec![Action::MarkCurrent]));
+    assert_eq!(plan(dir.path()).unwrap(), Plan::InPlace(vec![Action::MarkCurrent]));
     let lock = datadir::lock(dir.path()).unwrap();
-    assert!(matches!(upgrade(dir.path()), Err(OldDataError::Lock(_))));
+    assert!(matches!(
+        upgrade(dir.path()),
+        Err(OldDataError::Node(NodeError::DataDir(DataDirError::Locked { .. })))
+    ));
     drop(lock);
     upgrade(dir.path()).unwrap();
     assert!(!has_unread_store(dir.path()) && !dir.path().join(KEPT_COPY).exists());
 }
 
 #[test]
-fn unreadable_store_is_left_to_the_node_and_not_marked() {
+fn corrupt_store_is_left_to_the_node_and_not_marked() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(DataDir::open(dir.path(), &n1()).unwrap().store()).unwrap();
     upgrade(dir.path()).unwrap();
@@ -135,7 +138,7 @@ fn each_trace_of_a_version_before_0_4_0_leads_to_a_backup() {
     let real = record("a", "a");
     let test = Record { test_run: "run".parse().ok(), ..real.clone() };
     let with_journal = |record| directory(4, &[], &[(Column::Journal, "ra", json!(record))]);
-    assert_ne!(plan(with_journal(&test).path()), Plan::Backup);
+    assert_ne!(plan(with_journal(&test).path()).unwrap(), Plan::Backup);
     let mut old = vec![
         with_journal(&real),
         directory(3, &[], &[]),
@@ -170,12 +173,14 @@ fn backup_has_the_unapplied_log_and_the_journal_with_its_key() {
             (Column::Journal, "rsolo", json!(solo("solo"))),
         ],
     );
-    let Err(OldDataError::BecameBackup { backup, .. }) = upgrade(dir.path()) else { panic!() };
+    let Err(OldDataError::BecameBackup { saved, .. }) = upgrade(dir.path()) else { panic!() };
+    assert_eq!(saved.conflicts, None);
     let mut records = Vec::new();
-    let summary = read::<BackupError>(&mut &fs::read(backup).unwrap()[..], &mut |record, _| {
-        records.push(record);
-        Ok(())
-    });
+    let summary =
+        read::<BackupError>(&mut &fs::read(saved.backup).unwrap()[..], &mut |record, _| {
+            records.push(record);
+            Ok(())
+        });
     assert_eq!(summary.unwrap().header.key_ids, [key.id()]);
     assert_eq!(records, [record("logged", "logged"), record("retried", "retried"), solo("solo")]);
 }
@@ -191,4 +196,62 @@ fn unknown_command_or_gap_in_the_log_gives_no_backup() {
         assert!(matches!(upgrade(dir.path()), Err(OldDataError::NoBackup { .. })));
         assert!(![backup::FILE, WORK_COPY].iter().any(|name| dir.path().join(name).exists()));
     }
+}
+
+#[test]
+fn journal_record_that_conflicts_with_the_ledger_is_kept_in_a_second_file() {
+    let committed = mark_record("a", "anna");
+    let solo = Record { stego_sha256: committed.stego_sha256, ..mark_record("b", "bob") };
+    let log = [json!({"op": "put", "record": committed})];
+    let dir = directory(3, &log, &[(Column::Journal, "rb", json!(solo))]);
+    let message = upgrade(dir.path()).unwrap_err().to_string();
+    let file = dir.path().join(backup::CONFLICTS_FILE);
+    assert!(
+        message.contains("lacks 1 record") && message.contains(file.to_str().unwrap()),
+        "{message}"
+    );
+    assert_eq!(serde_json::from_slice::<Record>(&fs::read(file).unwrap()).unwrap(), solo);
+}
+
+#[test]
+fn store_that_cannot_be_read_now_keeps_its_format_until_it_can() {
+    let temp = directory_with_every_old_form();
+    let dir = temp.path();
+    let current = dir.join(STORE_DIR).join("CURRENT");
+    let content = fs::read(&current).unwrap();
+    fs::remove_file(&current).unwrap();
+    fs::create_dir(&current).unwrap();
+    assert!(matches!(upgrade(dir), Err(OldDataError::Node(NodeError::Store { .. }))));
+    assert_eq!(DataDir::peek(dir).unwrap().unwrap().format, 4);
+
+    fs::remove_dir(&current).unwrap();
+    fs::write(&current, content).unwrap();
+    upgrade(dir).unwrap();
+    assert_eq!(inspect(&open_store(dir)).unwrap().unapplied, 5);
+}
+
+#[test]
+fn store_that_has_lost_writes_is_rewritten_once_the_loss_is_accepted() {
+    let temp = directory_with_every_old_form();
+    let dir = temp.path();
+    // A store with more writes provides the sequence file.
+    let longer = directory_with_every_old_form();
+    upgrade(longer.path()).unwrap();
+    fs::copy(longer.path().join(DURABLE_SEQ_FILE), dir.join(DURABLE_SEQ_FILE)).unwrap();
+    upgrade(dir).unwrap();
+    assert!(has_unread_store(dir));
+
+    let store = RocksStore::open_accepting_loss(&dir.join(STORE_DIR)).unwrap();
+    let store = WatchedStore::new(store, Disk::default());
+    assert!(inspect(&store).is_err());
+    finish_upgrade(dir, &store).unwrap();
+    assert_eq!(inspect(&store).unwrap().unapplied, 5);
+}
+
+#[test]
+fn unused_secret_is_erased_although_the_store_is_lost() {
+    let dir = directory_with_every_old_form();
+    fs::remove_dir_all(dir.path().join(STORE_DIR)).unwrap();
+    upgrade(dir.path()).unwrap();
+    assert_eq!(stored_secret(dir.path()), None);
 }

@@ -157,6 +157,9 @@ pub fn accept_corruption(path: &Path, backup: &Path) -> Result<RecoveryReport, R
 
 fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, RecoverError> {
     check_owner(path)?;
+    if old_data::needs_backup(path) {
+        return Err(RecoverError::OldData(OldDataError::NeedsBackup { dir: path.to_owned() }));
+    }
     old_data::upgrade(path).map_err(RecoverError::OldData)?;
     let datadir = DataDir::open_corrupt(path)?;
     check_has_ledger(&datadir)?;
@@ -166,6 +169,10 @@ fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, Recov
     DataDir::mark_corrupt(path, "a recovery has not finished")?;
     let failed = |cause| store_error(&datadir, cause);
     let store = open(&datadir.store(), OpenMode::WriteAcceptingLoss).map_err(failed)?;
+    old_data::finish_upgrade(path, &*store).map_err(|error| match error {
+        OldDataError::Node(error) => error.into(),
+        error => RecoverError::OldData(error),
+    })?;
     let members = verify(&*store).map_err(failed)?.members;
     let raft_id = datadir.identity().raft_id;
     let Some(me) = members.iter().find(|member| Some(member.raft_id) == raft_id) else {

@@ -7,7 +7,7 @@ use stegcluster_config::stored::inspect;
 use stegcluster_platform::net;
 
 use super::security::NodeCredentials;
-use super::{ServeError, old_data, read_cover};
+use super::{ServeError, read_cover};
 
 /// Returns the error with which [`serve`](super::serve) would refuse `config`. `old_port` is the
 /// client port of the node that still runs in its directory. Blocks on the disk.
@@ -15,10 +15,7 @@ pub fn check(config: &ServeConfig, old_port: Option<u16>) -> Result<(), ServeErr
     read_cover(config)?;
     let stored = inspect(&config.data_dir);
     DataDir::check_owner(&config.data_dir, &config.id).map_err(NodeError::from)?;
-    // Reading the credentials may repair the secret's file, which must wait for an upgrade.
-    if old_data::require_current(&config.data_dir).is_ok() {
-        NodeCredentials::read(config)?.check(config, &stored).map_err(NodeError::from)?;
-    }
+    NodeCredentials::peek(config)?.check(config, &stored).map_err(NodeError::from)?;
 
     let mut old_ports = Vec::from_iter(old_port);
     match (old_port, stored.settings.member()) {

@@ -15,6 +15,8 @@ use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretFile, SecretText, Tls,
 };
 
+use super::old_data;
+
 /// How often to check whether the certificate or the secret has changed. The files are small, and
 /// a separate thread reads them.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,19 +36,30 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
         _ => Keyring::default(),
     };
     let secret = match stored_secret(&config.data_dir) {
+        Some(_) if old_data::has_unused_secret(&config.data_dir) => None,
         None if file.exists() => Some(SecretText::read(&file)?),
         stored => stored,
     };
     if let Some(secret) = secret {
-        if let Err(cause) = secret.repair(&file) {
-            tracing::warn!(%cause, "{} is corrupt, and cannot be repaired", file.display());
-        }
         if let Some(configured) = secret.of_operator() {
             return Ok(Keyring::configured(configured));
         }
         keyring.set(&secret);
     }
     Ok(keyring)
+}
+
+/// Writes the generated secret's file again if it is missing or damaged, and a copy is intact.
+fn repair_secret(config: &ServeConfig) {
+    let file = config.data_dir.join(SECRET_FILE);
+    if config.settings.secret_file.is_none()
+        && ClusterSecret::read_line(&file).is_err()
+        && !old_data::has_unused_secret(&config.data_dir)
+        && let Some(secret) = stored_secret(&config.data_dir)
+        && let Err(cause) = secret.repair(&file)
+    {
+        tracing::warn!(%cause, "{} is corrupt, and cannot be repaired", file.display());
+    }
 }
 
 /// The certificate and secrets that this node uses, and warnings about them. Clones share their
@@ -62,8 +75,14 @@ pub struct NodeCredentials {
 }
 
 impl NodeCredentials {
-    /// Reads the certificate and the secret that `config` names.
+    /// Reads the certificate and the secret that `config` names, and repairs the secret's file.
     pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
+        repair_secret(config);
+        Self::peek(config)
+    }
+
+    /// Like [`Self::read`], but changes no file.
+    pub fn peek(config: &ServeConfig) -> Result<Self, NodeError> {
         let tls = config.tls.clone().map(Tls::read).transpose()?;
         config.settings.tokens.as_deref().map(AccessControl::check_file).transpose()?;
         let mut secret_warnings = Vec::new();

@@ -212,7 +212,8 @@ impl Refusal {
             )),
             Self::PeersNotSaved { id, dir } => DataDir(format!(
                 "{} has not saved the addresses of its peers. Start it once with the --peers, --config \
-                 or --join that it had. To run it alone, add --peers {id}=127.0.0.1",
+                 or --join that it had. To run it without contact to them, and so without a quorum, \
+                 add --peers {id}=127.0.0.1",
                 dir.display(),
             )),
             Self::Copy { id, dir, original } => DataDir(format!(

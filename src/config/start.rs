@@ -51,6 +51,9 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
     }
     let refusal = if flags.node.data_dir.is_none() && survey.user.dirs.nodes.is_none() {
         Some(Refusal::NoHome)
+    } else if stored.history == PeerHistory::NotSaved && !has_addresses(flags.node) {
+        let id = stored.name().unwrap_or(&id).clone();
+        Some(Refusal::PeersNotSaved { id, dir: stored.dir.clone() })
     } else if start == Start::Init {
         refuse_after_loss(flags, stored, survey)
     } else if start == Start::NoNode {
@@ -217,8 +220,8 @@ fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Resul
     let has_join = node.join.is_some();
     let has_peers = node.listed_others(id) > 0;
     check_consistent(node, has_peers, stored)?;
-    if !has_join && node.nodes.is_none() {
-        check_start_without_addresses(id, stored)?;
+    if !has_addresses(node) {
+        check_not_a_copy(id, stored)?;
     }
     if let Some(invitation) = &node.invitation {
         Ok(Start::Invited(invitation.clone()))
@@ -257,13 +260,14 @@ fn check_consistent(node: &NodeSettings, has_peers: bool, stored: &Stored) -> Re
     Err(Mismatch::new(&["invitation", "join", "init"], cause).into())
 }
 
-/// Fails if the member does not know its peers. Also fails if it is a copy whose original still
-/// exists, because its peers would take it for a rollback.
-fn check_start_without_addresses(id: &NodeName, stored: &Stored) -> Result<()> {
+fn has_addresses(node: &NodeSettings) -> bool {
+    node.join.is_some() || node.nodes.is_some()
+}
+
+/// Fails if the member is a copy whose original still exists, because its peers would take it for a
+/// rollback.
+fn check_not_a_copy(id: &NodeName, stored: &Stored) -> Result<()> {
     let (id, dir) = (stored.name().unwrap_or(id).clone(), stored.dir.clone());
-    if stored.history == PeerHistory::NotSaved {
-        return Err(Refusal::PeersNotSaved { id, dir });
-    }
     match &stored.original {
         Some(original) if stored.settings.has_peers() => {
             Err(Refusal::Copy { id, dir, original: original.clone() })

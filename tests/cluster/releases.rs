@@ -192,6 +192,49 @@ fn convert(cluster: &mut Cluster, index: usize, release: &Release) -> Contents {
     converted
 }
 
+fn assert_fails_with(args: &[&str], code: i32, text: &str) {
+    let args: Vec<_> = args.iter().copied().map(str::to_owned).collect();
+    let output = command(&args).output().unwrap();
+    let words: Vec<_> = str::from_utf8(&output.stderr).unwrap().split_whitespace().collect();
+    assert!(output.status.code() == Some(code) && words.join(" ").contains(text), "{output:?}");
+}
+
+#[test]
+fn start_with_wrong_flags_does_not_upgrade_the_directory() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        return;
+    }
+    let cluster = unpack(&V0_4_0, &[]);
+    let dir = &cluster.nodes[0].data_dir;
+    let before = contents(dir);
+    let dir_flag = format!("--data-dir={}", dir.display());
+    let no_tokens = format!("--tokens={}/no-tokens", cluster.dir().display());
+    assert_fails_with(&["serve", &dir_flag, "--id=n9", "--peers=n9=127.0.0.1"], 2, "n1");
+    let restart = ["serve", "--restart", &dir_flag, "--peers=n1=127.0.0.1", &no_tokens];
+    assert_fails_with(&restart, 2, "no-tokens");
+    assert_eq!(contents(dir), before);
+}
+
+#[test]
+fn erasure_lists_a_directory_that_became_a_backup() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        return;
+    }
+    let mut old = unpack(&V0_3_0, &[]);
+    let state = old.dir().join("shared-state");
+    old.nodes[0].env.push(("XDG_STATE_HOME", state.clone()));
+    convert(&mut old, 0, &V0_3_0);
+    let dir = old.nodes[0].data_dir.clone();
+
+    let mut cluster = Cluster::configured(1, &[]);
+    cluster.nodes[0].env.push(("XDG_STATE_HOME", state));
+    cluster.start(0);
+    cluster.wait_healthy();
+    expect(&cluster, 0, &["backup", "restore", dir.join(CONVERTED).to_str().unwrap()]);
+    let forget = ["records", "forget", "--for", "anna", "--yes"];
+    expect_output(&cluster, &forget, 1, dir.to_str().unwrap());
+}
+
 #[test]
 fn data_directories_before_0_4_0_become_backups_with_every_record() {
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
@@ -201,13 +244,15 @@ fn data_directories_before_0_4_0_become_backups_with_every_record() {
         let mut old = unpack(&release, &[]);
         let dir = old.nodes[0].data_dir.clone();
         let before = contents(&dir);
-        let args = ["recover", "--dry-run", "--data-dir", dir.to_str().unwrap()].map(String::from);
-        let output = command(&args).output().unwrap();
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains("Start its node once"),
-            "{output:?}"
-        );
-        assert!(!output.status.success() && contents(&dir) == before);
+        let dir_flag = format!("--data-dir={}", dir.display());
+        for mode in ["--dry-run", "--majority-is-lost", "--accept-corruption"] {
+            assert_fails_with(&["recover", mode, &dir_flag], 1, "To save the ledger as a backup");
+            assert_eq!(contents(&dir), before);
+        }
+        // The conversion needs no peers, and a second start says the same.
+        for _ in 0..2 {
+            assert_fails_with(&["serve", &dir_flag], 2, "has the watermark keys unencrypted");
+        }
 
         let [_, _, with_journal] = [0, 1, 2].map(|index| convert(&mut old, index, &release));
         let backups: Vec<_> =

@@ -15,7 +15,7 @@ use stegcluster_config::{Layer, Lifetime, ServeConfig, Settings, Source, datadir
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::local_node::ProcessKind;
 use stegcluster_platform::observe::log::{self, LogFilter, LogOutput};
-use stegcluster_server::node::{self, ExitReason, ServeError};
+use stegcluster_server::node::{self, ExitReason, ServeError, old_data};
 
 use crate::exit;
 use crate::flags::environment;
@@ -151,6 +151,11 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         output::print(&resolved.to_yaml());
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
+    }
+    // A directory that becomes a backup needs nothing of what a start lacks.
+    if resolved.check_start().is_err() && old_data::needs_backup(&resolved.config.data_dir) {
+        check_owner(&resolved.config)?;
+        node::upgrade_data_dir(&resolved.config)?;
     }
     // A node that starts again by itself, or by its supervisor, must not stop that supervisor.
     if args.restart && !args.supervised && std::env::var_os(RESTART_VARIABLE).is_none() {

@@ -156,9 +156,13 @@ impl Contents {
 /// Returns three stopped nodes with the data directories of `release`.
 fn unpack(release: &Release, settings: &[&str]) -> Cluster {
     let cluster = Cluster::configured(3, settings);
-    let args = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
-    assert!(known_command("tar").args(args).current_dir(cluster.dir()).status().unwrap().success());
+    extract(release, cluster.dir());
     cluster
+}
+
+fn extract(release: &Release, dir: &Path) {
+    let args = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
+    assert!(known_command("tar").args(args).current_dir(dir).status().unwrap().success());
 }
 
 /// The backup that a node makes of a data directory from before 0.4.0.
@@ -220,13 +224,15 @@ fn erasure_lists_a_directory_that_became_a_backup() {
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         return;
     }
-    let mut old = unpack(&V0_3_0, &[]);
-    let state = old.dir().join("shared-state");
-    old.nodes[0].env.push(("XDG_STATE_HOME", state.clone()));
-    convert(&mut old, 0, &V0_3_0);
-    let dir = old.nodes[0].data_dir.clone();
-
     let mut cluster = Cluster::configured(1, &[]);
+    let (old, state) = (cluster.dir().join("old"), cluster.dir().join("shared-state"));
+    fs::create_dir(&old).unwrap();
+    extract(&V0_3_0, &old);
+    let dir = old.join("n1");
+    let serve = ["serve".to_owned(), format!("--data-dir={}", dir.display())];
+    let output = command(&serve).env("XDG_STATE_HOME", &state).output().unwrap();
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+
     cluster.nodes[0].env.push(("XDG_STATE_HOME", state));
     cluster.start(0);
     cluster.wait_healthy();

@@ -235,7 +235,10 @@ fn evidence(rows: &[Row], index: usize) -> Option<Evidence> {
         || address_columns(rows, index).any(|column| meanings[column] == Meaning::Address);
     let is_known = meanings.iter().any(|it| !matches!(it, Meaning::Unknown | Meaning::Detail));
     if row.filled_cells() == 1 {
-        return (is_certain || is_known && index == 0).then_some(Evidence::OneTitle);
+        // Below the first line, "First" is more likely a nickname.
+        let is_part =
+            meanings.iter().any(|it| matches!(it, Meaning::GivenName | Meaning::FamilyName));
+        return (is_certain && !is_part || is_known && index == 0).then_some(Evidence::OneTitle);
     }
     if is_certain {
         return Some(Evidence::Certain);

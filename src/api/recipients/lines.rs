@@ -95,6 +95,26 @@ pub(super) fn parse(
     Ok(())
 }
 
+/// What a title seldom has in common with the names below it.
+#[derive(PartialEq, Eq)]
+struct Shape {
+    is_one_word: bool,
+    has_digit: bool,
+    has_lower_case_word: bool,
+}
+
+impl Shape {
+    fn of(text: &str) -> Self {
+        Self {
+            is_one_word: !text.contains(char::is_whitespace),
+            has_digit: text.contains(char::is_numeric),
+            has_lower_case_word: text
+                .split_whitespace()
+                .any(|it| it.starts_with(char::is_lowercase)),
+        }
+    }
+}
+
 /// Returns the first line that may be a title, a header or a note. Quotes make a line a name.
 fn find_note<'a>(lines: &'a [Line<'a>], has_header: bool) -> Option<&'a Line<'a>> {
     // A list of nothing but numbers has numbers for names.
@@ -114,7 +134,11 @@ fn find_note<'a>(lines: &'a [Line<'a>], has_header: bool) -> Option<&'a Line<'a>
         last - first + 1 == block.len() && (line.number + 1 < first || last + 1 < line.number)
     };
     let title = lines.split_first().filter(|(first, rest)| {
-        let stands_out = || is_set_off(first, rest) || rest.iter().all(|it| it.address.is_some());
+        let is_unlike_names = || rest.iter().all(|it| Shape::of(it.name) != Shape::of(first.name));
+        let stands_out = || {
+            is_set_off(first, rest) && is_unlike_names()
+                || rest.iter().all(|it| it.address.is_some())
+        };
         !has_header && rest.len() > 1 && first.address.is_none() && stands_out()
     });
     let footer = lines.split_last().filter(|(last, rest)| {

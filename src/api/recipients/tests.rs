@@ -21,6 +21,7 @@ fn read(list: impl AsRef<str>) -> String {
 fn each_line_is_one_name() {
     assert_eq!(read("Weber, Tom\nMeyer, Tom\n\n"), "Weber, Tom|Meyer, Tom");
     assert_eq!(read("anna,\nZoë (@zoe)\n,,\nbob"), "anna|Zoë (@zoe)|bob");
+    assert_eq!(read("Tom Weber\n\nIda Lind\nEva Berg"), "Tom Weber|Ida Lind|Eva Berg");
     assert_eq!(read("1001\n1002"), "1001|1002");
     assert_eq!(read("Times\nMail\n\"contact\"\n\"007\""), "Times|Mail|contact|007");
     assert_eq!(read("\"King, Martin, Jr.\"\nTom \"T\" Meyer"), "King, Martin, Jr.|Tom \"T\" Meyer");
@@ -237,6 +238,7 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("Tom,tom.x.org\nIda Lind,i@x.org", 1, UnclearHeader),
         ("Press list\nTom <t@x.org>\nIda <i@x.org>", 1, NotAName),
         ("Press list\n\nTom\nIda", 1, NotAName),
+        ("Tom\nFirst\nIda", 2, NotAName),
         ("Press list\nJournalist\nTom", 2, NotAName),
         ("Name\nTom\nIda\n\nPage 1 of 1", 5, NotAName),
         ("name,email\nTom,t@x.org\nTotal: 1,", 3, NotARecipient),

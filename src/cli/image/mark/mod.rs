@@ -666,6 +666,7 @@ fn describe_columns(list: &RecipientList) -> String {
         titles => format!("the names are from the columns \"{}\"", titles.join("\" and \"")),
     };
     match list.address_columns.join("\" or \"").as_str() {
+        "" if list.recipients.iter().any(|it| it.email.is_some()) => names,
         "" => format!("{names}, and no column has addresses"),
         titles => format!("{names}, and the addresses are from the column \"{titles}\""),
     }

@@ -565,7 +565,9 @@ pub struct NodeReport {
     /// The node's stegcluster version.
     pub version: String,
     /// The format of the node's data and messages.
-    pub format: u32,
+    /// Null from a node that cannot read its ledger.
+    #[schema(required)]
+    pub format: Option<u32>,
     /// The path of the data directory on the node's machine.
     pub data_dir: String,
     /// Where the node reads the cluster's secret.

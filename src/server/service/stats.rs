@@ -129,7 +129,7 @@ impl Service {
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            format: FORMAT,
+            format: Some(FORMAT),
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
             start_command: match start_command {

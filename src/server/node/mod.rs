@@ -27,6 +27,7 @@ mod testing;
 mod usage;
 
 use std::io::IsTerminal as _;
+use std::io::Read as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -288,13 +289,18 @@ fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
         return Ok(Bytes::from_static(stegcluster_stego::default_cover()));
     };
     let invalid = |cause: String| ServeError::Cover { file: file.clone(), cause };
-    let metadata = file.metadata().map_err(|error| invalid(error.to_string()))?;
-    if !metadata.is_file() || metadata.len() > FILES_BYTES_MAX {
-        return Err(invalid(format!(
-            "it must be a regular file of at most {FILES_BYTES_MAX} bytes"
-        )));
+    let unreadable = |error: std::io::Error| invalid(error.to_string());
+    let too_large = || invalid(format!("it has more than {FILES_BYTES_MAX} bytes"));
+    let opened = std::fs::File::open(file).map_err(unreadable)?;
+    if opened.metadata().map_err(unreadable)?.len() > FILES_BYTES_MAX {
+        return Err(too_large());
     }
-    let cover = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
+    // A pipe has no length.
+    let mut cover = Vec::new();
+    opened.take(FILES_BYTES_MAX + 1).read_to_end(&mut cover).map_err(unreadable)?;
+    if cover.len() as u64 > FILES_BYTES_MAX {
+        return Err(too_large());
+    }
     stegcluster_stego::capacity(&cover, None, None, false)
         .map_err(|error| invalid(error.to_string()))?;
     Ok(cover.into())

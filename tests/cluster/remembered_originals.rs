@@ -205,7 +205,7 @@ fn records_are_found_by_an_original_with_new_metadata_and_by_a_part_of_a_name() 
         assert!(rest.contains("anna") && !rest.contains("Ida-Berg"), "{rest}");
     }
     let text = sender.run(port, "records list --for berg", 0);
-    assert!(text.ends_with("These are similar: \"Ida-Berg\"\n"), "{text}");
+    assert!(text.ends_with("These are similar: Ida-Berg\n"), "{text}");
     assert!(sender.run(port, "records list --for tom", 0).ends_with("no record matches\n"));
 }
 

@@ -71,6 +71,9 @@ fn failed_request_is_found_by_its_id_even_during_a_flood() {
         let mark = format!(
             "curl -s -D - -H 'Authorization: Bearer {TOKEN}' -F file=@tokens -F for=a {URL}/mark"
         );
+        for header in ["X-Request-Id", "Idempotency-Key"] {
+            machines.check("n1", &format!("{mark} -H '{header}: a-{TOKEN}'"), 0, &["415"]);
+        }
         for (header, id) in
             [("Idempotency-Key: \"order 1\"", "order 1"), ("X-Request-Id: r2", "r2"), ("X: y", "")]
         {
@@ -80,6 +83,7 @@ fn failed_request_is_found_by_its_id_even_during_a_flood() {
             let search = format!("grep 'id=\"{given}\"' {LOG}");
             machines.wait("n1", &search, 0, &["by=\"shop\"", "code=\"not_an_image\""]);
         }
+        assert!(!read_log(machines).contains(TOKEN));
         let lines = read_log(machines).matches("id=\"flood\"").count() as u64;
         assert!((1..=allowed).contains(&lines), "{lines}");
     });

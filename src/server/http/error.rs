@@ -244,6 +244,24 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     }
 }
 
+/// Returns what the log may say about an internal error. Only messages that cannot quote a record or
+/// a request are passed on.
+fn internal_cause(error: &HttpError) -> String {
+    match error {
+        // A decoder's message may quote the entry.
+        HttpError::Service(ServiceError::Store(StoreError::Corrupt { what, .. })) => {
+            format!("{what} in the store is corrupt")
+        }
+        HttpError::Service(
+            ServiceError::Store(_)
+            | ServiceError::Panicked
+            | ServiceError::Scheduler(SchedulerError::Panicked)
+            | ServiceError::Program(ProgramError::Unreadable(_)),
+        ) => error.to_string(),
+        _ => "see the response".to_owned(),
+    }
+}
+
 fn classify_store(error: &StoreError) -> (StatusCode, Code) {
     match error {
         StoreError::Missing { .. } => (StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable),
@@ -371,7 +389,8 @@ pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
         _ => {}
     }
     let mut response = reply::json(status, &problem);
-    let internal_cause = (status == StatusCode::INTERNAL_SERVER_ERROR).then(|| error.to_string());
+    let internal_cause =
+        (status == StatusCode::INTERNAL_SERVER_ERROR).then(|| internal_cause(error));
     response.extensions_mut().insert(Failure { code, internal_cause });
     if let Some((name, value)) = header {
         reply::header(&mut response, name, value);

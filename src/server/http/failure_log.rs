@@ -1,7 +1,7 @@
 //! Logs each failed request, so that an operator can find it by its id.
 //!
 //! A line has nothing of the request's path, query or body, and not the error's message, because any
-//! of them may have a recipient or a title.
+//! of them may have a recipient or a title. Of an internal error, it has a cause that is free of both.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ const HEALTH_ROUTES: [&str; 3] = ["healthz", "readyz", "leaderz"];
 #[derive(Clone)]
 pub(super) struct Failure {
     pub code: Code,
-    /// The message of an internal error, which only an operator can mend.
+    /// The cause of an internal error, which only an operator can mend.
     pub internal_cause: Option<String>,
 }
 
@@ -110,5 +110,23 @@ impl FailureLog {
             let Some(suppressed) = admitted else { return };
             tracing::info!(id, key, by, %client, route, status, code, suppressed, "a request failed");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_cluster::store::StoreError;
+
+    use super::super::error::{HttpError, respond};
+    use super::*;
+    use crate::service::ServiceError;
+
+    #[test]
+    fn cause_of_an_internal_error_quotes_no_entry() {
+        let error = StoreError::Corrupt { what: "a record", cause: "unexpected \"Ida\"".into() };
+        let error = HttpError::Service(ServiceError::Store(error));
+        let failure: Failure =
+            respond(&error, &Default::default()).extensions_mut().remove().unwrap();
+        assert_eq!(failure.internal_cause.unwrap(), "a record in the store is corrupt");
     }
 }

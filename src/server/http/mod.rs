@@ -123,8 +123,11 @@ impl ServerState {
         if route.starts_with("api") {
             self.service.deps().stats.record(elapsed);
         }
-        let elapsed_ms = clock::millis(elapsed);
-        tracing::debug!(route, status = status.as_u16(), elapsed_ms, "request");
+        // `failure_log` has the failed requests, and limits their lines.
+        if !status.is_client_error() && !status.is_server_error() {
+            let elapsed_ms = clock::millis(elapsed);
+            tracing::debug!(route, status = status.as_u16(), elapsed_ms, "request");
+        }
         response
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the ids that a client gives to its request.
 
 use http::HeaderMap;
+use http::header::AUTHORIZATION;
 use stegcluster_api::codec::IDEMPOTENCY_KEY;
 use stegcluster_api::ident::RecordId;
 use stegcluster_types::Digest;
@@ -27,10 +28,15 @@ pub(super) fn record_id(headers: &HeaderMap) -> HttpResult<Option<RecordId>> {
     Ok(Some(id.expect("a hash in hex is a valid id")))
 }
 
-/// Returns the text of the header `name` for the log, cut to the length of a record id.
+/// Returns the text of the header `name` for the log, cut to the length of a record id. Returns
+/// `None` if the text has the request's token.
 pub(super) fn for_log(headers: &HeaderMap, name: &str) -> Option<String> {
-    let text = unquoted(headers.get(name)?.to_str().ok()?);
-    (!text.is_empty()).then(|| text.chars().take(RecordId::LENGTH_MAX).collect())
+    let raw = headers.get(name)?.to_str().ok()?;
+    let text = unquoted(raw);
+    let credentials = headers.get_all(AUTHORIZATION).iter().flat_map(|value| value.to_str());
+    let mut tokens = credentials.filter_map(|value| value.split_whitespace().last());
+    let has_token = tokens.any(|token| raw.contains(token) || text.contains(token));
+    (!text.is_empty() && !has_token).then(|| text.chars().take(RecordId::LENGTH_MAX).collect())
 }
 
 /// Returns the content of a string in quotes (RFC 8941, section 3.3.3), which is the form of a key in

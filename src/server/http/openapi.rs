@@ -35,7 +35,8 @@ use crate::service::Service;
         `/cluster/node` and `/api/v1/status`. Invalid HTTP and contradictory lengths get 400, and \
         a head of more than 16 KiB or 100 fields gets 431. Both have no body, and close the \
         connection. If too many connections are open, a new one gets 503, or 429 if its address \
-        has too many."),
+        has too many. Any request may have the header `X-Request-Id`. If the request fails, the \
+        node logs it under that id."),
     servers((url = ".")),
     tags(
         (name = "Images", description = "Embed, extract, mark, trace and measure."),
@@ -259,6 +260,10 @@ fn shared_responses() -> Value {
         response["description"] = format!("{}: {cause}.", codes.join(" or ")).into();
         response["content"]["application/json"]["schema"]["$ref"] =
             format!("#/components/schemas/{}", Problem::name()).into();
+        response["headers"]["X-Request-Id"] = json!({
+            "description": "The id under which the node's log lists the request.",
+            "schema": { "type": "string" },
+        });
     }
     let seconds = json!({ "type": "integer", "minimum": 1 });
     for (status, header, schema) in [

@@ -58,7 +58,8 @@ pub enum ServiceError {
     Quota(QuotaError),
     #[error(
         "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies. Stop \
-         it, and {}. If your own node runs already, leave out --servers and STEGCLUSTER_SERVERS",
+         it, and {}. If your own node runs already, leave out --servers and STEGCLUSTER_SERVERS. \
+         Without those two, `mark --init` also works beside a trial",
         Step::StartOwnNode
     )]
     TemporaryLedger,

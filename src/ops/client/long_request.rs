@@ -35,6 +35,9 @@ const ASK_AFTER: Duration = Duration::from_secs(5);
 /// A request is lost if its node has denied having it for this long. Until then, a proxy may still
 /// be receiving it, or may send the question to another node.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(25);
+/// How often in a row the client asks about a request that is denied. A proxy that takes its nodes in
+/// turn then reaches each of them.
+const QUESTIONS_MAX: usize = 10;
 /// The most requests about which one probe asks.
 const ASKED_MAX: usize = 100;
 /// How long a node that has a request may take for it. The node's own limits end it sooner.
@@ -272,15 +275,19 @@ impl LongRequests {
     /// Asks the server at `index` about the requests that have been quiet for long, and aborts
     /// those that it does not have.
     fn abort_lost(&self, client: &Client, index: usize) {
-        let asked = self.watches[index].lock().quiet_attempts();
-        if asked.is_empty() {
-            return;
-        }
-        let question = RawRequest::get(format!("/healthz?attempts={}", asked.iter().join(",")));
         let timeout = self.silence_before_retry + client.servers.slack;
         let url = client.servers.nth(index).url();
-        let response = transport::send(&self.prober, url, None, &question, timeout);
-        if let Ok(KnownAttempts { attempts }) = response.and_then(RawResponse::json) {
+        let started = clock::now();
+        for _ in 0..QUESTIONS_MAX {
+            let asked = self.watches[index].lock().quiet_attempts();
+            if asked.is_empty() || started.elapsed() >= timeout {
+                return;
+            }
+            let question = RawRequest::get(format!("/healthz?attempts={}", asked.iter().join(",")));
+            let response = transport::send(&self.prober, url, None, &question, timeout);
+            let Ok(KnownAttempts { attempts }) = response.and_then(RawResponse::json) else {
+                return;
+            };
             self.watches[index].lock().abort_unknown(&asked, &attempts);
         }
     }

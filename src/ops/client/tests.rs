@@ -288,7 +288,8 @@ fn stalled_response_is_abandoned_but_a_longer_wait_for_the_job_is_not() {
 
 #[test]
 fn request_that_its_node_does_not_have_is_repeated() {
-    let server_that = |has_request: bool| {
+    // A proxy takes its nodes in turn, and each entry says whether that node has the request.
+    let server_that = |nodes: &'static [bool]| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
         let send = |stream: &mut TcpStream, body: &str| {
@@ -300,7 +301,7 @@ fn request_that_its_node_does_not_have_is_repeated() {
             let mut first = connections.next().unwrap();
             read_request(&mut first);
             let started = clock::now();
-            for mut stream in connections {
+            for (mut stream, &has_request) in connections.zip(nodes.iter().cycle()) {
                 let request = read_request(&mut stream).unwrap_or_default();
                 let body = match request.split([' ', '=']).collect::<Vec<_>>()[..] {
                     [_, "/healthz?attempts", asked, ..] => {
@@ -321,8 +322,10 @@ fn request_that_its_node_does_not_have_is_repeated() {
         client.commit(&id()).unwrap().attempts
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| assert_eq!(attempts(server_that(false)), 2));
-        assert_eq!(attempts(server_that(true)), 1);
+        scope.spawn(|| assert_eq!(attempts(server_that(&[false])), 2));
+        for nodes in [&[true][..], &[true, false], &[false, true], &[false, false, true, false]] {
+            scope.spawn(move || assert_eq!(attempts(server_that(nodes)), 1, "{nodes:?}"));
+        }
     });
 }
 

@@ -18,6 +18,8 @@ use tempfile::TempPath;
 
 /// The mode of a file that only its owner may read.
 pub const PRIVATE_MODE: u32 = 0o600;
+/// The mode of a directory that only its owner may enter.
+pub const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The mode that a shell's redirection gives a new file. The umask applies to it.
 pub const SHARED_MODE: u32 = 0o666;
 

@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_imaging::decode::ImageFile;
+use stegcluster_platform::draft::PRIVATE_DIR_MODE;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{CoarseFeatures, Original};
 use tempfile::NamedTempFile;
@@ -23,7 +24,6 @@ use tempfile::NamedTempFile;
 use crate::files::{self, EscapedPath as _};
 use crate::output;
 
-pub(super) const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The cache's path in the user's cache directory.
 const CACHE_DIR: &str = "originals";
 

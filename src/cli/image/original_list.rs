@@ -17,9 +17,10 @@ use anyhow::{Context as _, Result};
 use itertools::Itertools as _;
 use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
 use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_platform::draft::PRIVATE_DIR_MODE;
 use stegcluster_types::Digest;
 
-use super::feature_cache::{FeatureCache, PRIVATE_DIR_MODE};
+use super::feature_cache::FeatureCache;
 use crate::files::{EscapedPath as _, ReadError, parent_dir};
 use crate::output::destination::Destination;
 

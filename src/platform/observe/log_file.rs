@@ -5,9 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::draft::{PRIVATE_MODE, parent_dir};
-
-const PRIVATE_DIR_MODE: u32 = 0o700;
+use crate::draft::{PRIVATE_DIR_MODE, PRIVATE_MODE, parent_dir};
 
 /// Opens the file for each line. So a node and its supervisor can share it, and an operator may
 /// delete it at any time.

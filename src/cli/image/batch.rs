@@ -237,7 +237,8 @@ impl Batch {
         output::warn(path, &format!("skipped, because {reason}"));
     }
 
-    fn fail(&mut self, path: &Path, error: &anyhow::Error) {
+    /// Reports that `path` has failed.
+    pub fn fail(&mut self, path: &Path, error: &anyhow::Error) {
         self.failed += 1;
         self.code = exit::worst(self.code, failure::report(path, None, error, self.is_json));
     }

@@ -247,6 +247,15 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
         },
     };
     let mut jobs = plan::plan(batch.take_images(), &delivery)?;
+    if jobs.iter().all(|job| job.input.is_err()) {
+        // With nothing to mark, no node is asked, and no ledger is begun.
+        for job in jobs {
+            if let Err(error) = job.input {
+                batch.fail(&job.path, &error);
+            }
+        }
+        return Ok(finish(batch, 0, CopyCounts::default()));
+    }
     let manifests = open_manifests(args, &delivery, &jobs)?;
     use_listed_paths(&mut jobs, &recipients, &manifests);
     let cluster = args.servers.ledger_cluster_or_new(args.init)?;
@@ -269,9 +278,14 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     remember(std::mem::take(&mut marker.originals.lock()));
     marker.manifests.values().try_for_each(|manifest| manifest.lock().finish())?;
     marker.print_notes(counts);
+    Ok(finish(batch, marked, counts))
+}
+
+/// Prints the summary of a run that has `marked` this many images, and returns its exit code.
+fn finish(batch: Batch, marked: usize, counts: CopyCounts) -> exit::Code {
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
-    Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
+    exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK })
 }
 
 /// Tells later traces where the `originals` are. The copies are good even if that fails.

@@ -221,7 +221,10 @@ impl Step {
             (Self::Stop(node), Terminal) => format!("run `stegcluster stop{}`", node.dir_flag()),
             (Self::Stop(node), Systemd) => format!("run {}", node.systemctl("stop")),
             (Self::Stop(_), Container) => "stop its container".to_owned(),
-            (Self::Restart(_), Terminal) => "stop the node, and start it again".to_owned(),
+            (Self::Restart(node), Terminal) => format!(
+                "run `stegcluster serve --restart{}` with the node's usual flags",
+                node.dir_flag()
+            ),
             (Self::Restart(node), Systemd) => format!("run {}", node.systemctl("restart")),
             (Self::Restart(_), Container) => "restart its container".to_owned(),
 

@@ -208,7 +208,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
-        Ok(HiddenCommand::Node(args)) => on_demand::node::run(&args),
+        Ok(HiddenCommand::Node(args)) => on_demand::node::run(&args, serve::run_on_demand),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);
             let code = match cli.unwrap_or_else(|error| error.exit()).command.run() {

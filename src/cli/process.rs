@@ -19,6 +19,7 @@ use rustix::process::{
 use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
+use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
 use stegcluster_server::node::signals;
@@ -36,6 +37,8 @@ const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// A node that does not stop kills itself before this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A node that restarts in place forgets that it should stop, so the signal is repeated.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(500);
 const STOP_POLL: Duration = Duration::from_millis(2);
 
 /// Returns true if this is process 1 of its namespace, as in a container. Such a process must not
@@ -126,6 +129,21 @@ pub fn terminate(node: Pid) {
     let _ = kill_process(node, Signal::TERM);
     // A frozen node handles the signal only once it runs again.
     let _ = kill_process(node, Signal::CONT);
+}
+
+/// Stops the `processes` in their order, and waits until they are gone. Returns one that survives.
+pub fn terminate_all(mut processes: Vec<Pid>) -> Option<Pid> {
+    let started = clock::now();
+    let mut signalled: Option<clock::Instant> = None;
+    while !processes.is_empty() && started.elapsed() < STOP_TIMEOUT {
+        if signalled.is_none_or(|at| at.elapsed() >= SIGNAL_INTERVAL) {
+            processes.iter().copied().for_each(terminate);
+            signalled = Some(clock::now());
+        }
+        sleep_blocking(STOP_POLL);
+        processes.retain(|pid| !has_exited(*pid));
+    }
+    processes.first().copied()
 }
 
 /// Returns true once the process has closed its files, even if its parent has not reaped it yet.
@@ -265,12 +283,21 @@ pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
 #[derive(Debug, clap::Args)]
 pub struct RestartArgs {
     ms: u64,
+    /// What to announce meanwhile, as JSON
+    announcement: String,
     arguments: Vec<std::ffi::OsString>,
 }
 
 /// Waits for the downtime of an injected crash, then restarts the node with `exec`, keeping its
 /// pid.
 pub fn restart(args: RestartArgs) -> anyhow::Result<exit::Code> {
+    // A node that has not announced itself has no address.
+    if let Ok(node) = serde_json::from_str::<LocalNode>(&args.announcement)
+        && let Ok(address) = node.address.parse()
+    {
+        // Ignore errors: the node fails in the same way when it starts, and logs it.
+        let _ = local_node::announce(node, address, None);
+    }
     sleep_blocking(Duration::from_millis(args.ms));
     Err(stegcluster_server::node::restart::exec(args.arguments))
         .context("the node cannot start again")

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use rustix::io::Errno;
-use rustix::process::{geteuid, test_kill_process};
+use rustix::process::{Signal, geteuid, kill_process, test_kill_process};
 use serde::Serialize;
 use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
 use stegcluster_api::cluster::{NodeStatus, split_addr};
@@ -22,7 +22,7 @@ use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 
 use crate::files::EscapedPath as _;
 use crate::flags::environment;
-use crate::on_demand::lease::{self, LeaseState};
+use crate::on_demand::claim::{self, ClaimState};
 use crate::{exit, output, process};
 
 /// Stop the node on this machine
@@ -33,7 +33,8 @@ use crate::{exit, output, process};
 ///
 /// If several nodes run, the command stops those in ~/.local/share/stegcluster. Name any other one
 /// with --data-dir. For the node of the Debian package, the command prints the line of `systemctl`
-/// that you need instead.
+/// that you need instead. It does not recognise a systemd unit of your own, which may start the node
+/// again; stop such a unit with `systemctl`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster stop
@@ -59,7 +60,6 @@ struct StopReport {
 
 /// A node and its supervisor, or all processes of `serve --local`.
 pub struct RunningNode {
-    /// Empty if the node is frozen, and in no directory that this user is known to have.
     dir: PathBuf,
     /// The supervisors come first, so that they start nothing again.
     processes: Vec<LocalNode>,
@@ -89,10 +89,17 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
         node.stop()?;
         output::print(&format!("Stopped {}.\n", node.describe()));
     }
+    let remaining = RunningNode::all().into_iter().filter(RunningNode::is_own).collect_vec();
     if chosen.is_empty() {
+        let is_meant =
+            |it: &&RunningNode| named.as_ref().is_none_or(|dir| it.processes[0].is_in(dir));
+        if let Some(late) = remaining.iter().find(is_meant) {
+            bail!("nothing was stopped: {} has just started; repeat this command", late.describe());
+        }
+        check_identified(processes().iter())?;
         explain_absence(named.as_deref())?;
     }
-    for other in RunningNode::all().iter().filter(|node| node.is_own()) {
+    for other in &remaining {
         let step = Step::Stop(other.node_ref()).describe(other.runner());
         output::print(&format!(
             "This machine still runs {}. To stop it, {step}.\n",
@@ -114,6 +121,7 @@ fn choose() -> Result<Vec<RunningNode>> {
     if !chosen.is_empty() {
         return Ok(chosen);
     }
+    check_identified(processes().iter())?;
     let (own, others): (Vec<_>, Vec<_>) =
         RunningNode::all().into_iter().partition(RunningNode::is_own);
     if let ([], [other, ..]) = (&own[..], &others[..]) {
@@ -136,7 +144,7 @@ fn explain_absence(named: Option<&Path>) -> Result<()> {
     let defaults = || UserNodes::find(UserDirs::of_this_process()).defaults;
     for stored in named.map_or_else(defaults, |dir| vec![inspect(dir)]) {
         ensure!(
-            lease::state(&stored.dir) != LeaseState::Held,
+            claim::state(&stored.dir) != ClaimState::Held,
             "nothing was stopped: the node in {} runs for another command, such as `mark`, and \
              ends with that command",
             stored.dir.escaped()
@@ -159,9 +167,9 @@ fn explain_absence(named: Option<&Path>) -> Result<()> {
 }
 
 impl RunningNode {
-    /// Returns the nodes that `serve` runs on this machine.
+    /// Returns the nodes that `serve` runs on this machine, and that respond.
     pub fn all() -> Vec<Self> {
-        let processes = processes();
+        let processes = processes().into_iter().filter(is_identified).collect_vec();
         let is_below_supervisor = |dir: &Path| {
             let mut supervisors = processes.iter().filter(|it| it.kind == ProcessKind::Supervisor);
             supervisors.any(|it| Some(it.data_dir.as_path()) == dir.parent())
@@ -175,13 +183,12 @@ impl RunningNode {
     /// # Errors
     /// A process that this command cannot identify has the directory.
     pub fn in_dir(dir: &Path) -> Result<Option<Self>> {
-        let mut processes = processes();
-        place_frozen_node(&mut processes, dir);
+        let processes = processes_after_waking(dir)?;
         if let Some(process) = processes.iter().find(|process| process.is_in(dir)) {
             return Ok(Some(Self::new(&process.data_dir, &processes)));
         }
         match DataDir::lock_holder(dir) {
-            Some(pid) if lease::state(dir) == LeaseState::Free => bail!(
+            Some(pid) if claim::state(dir) == ClaimState::Free => bail!(
                 "nothing was stopped: {} is in use by process {pid}, which is no node that this \
                  command can reach. If it runs in a container, stop that container",
                 dir.escaped()
@@ -221,9 +228,6 @@ impl RunningNode {
 
     fn describe(&self) -> String {
         match self.processes.iter().filter(|it| it.kind == ProcessKind::Node).count() {
-            _ if self.dir.as_os_str().is_empty() => {
-                format!("the node at {}", self.processes[0].address)
-            }
             2.. => format!("the nodes in {}", self.dir.escaped()),
             _ => format!("the node in {}", self.dir.escaped()),
         }
@@ -252,7 +256,7 @@ impl RunningNode {
             is_gone || own.is_some_and(NodeStatus::is_missing_files)
         };
         let nodes = self.processes.iter().filter(|it| it.kind == ProcessKind::Node);
-        let mut lasting = nodes.filter(|it| !it.is_temporary && it.data_dir.is_absolute());
+        let mut lasting = nodes.filter(|it| !it.is_temporary);
         ensure!(
             !lasting.any(is_missing_files),
             "nothing was stopped: the files of {} were deleted or moved, and it may have the last \
@@ -275,35 +279,59 @@ impl RunningNode {
             "nothing was stopped: {node} belongs to another user; run this command as that user, \
              or with sudo"
         );
-        pids.iter().copied().for_each(process::terminate);
-        let survivor = || pids.iter().find(|pid| !process::has_exited(**pid));
-        process::wait_until(|| survivor().is_none());
-        match survivor() {
+        match process::terminate_all(pids) {
             Some(pid) => bail!("{node} does not stop; end it with `kill -9 {pid}`"),
             None => Ok(()),
         }
     }
 }
 
-/// Returns the processes of `serve`.
+/// Returns the processes of `serve`, also the unidentified ones.
 fn processes() -> Vec<LocalNode> {
-    let mut processes = local_node::processes();
+    let mut processes = local_node::settled_processes();
     processes.retain(|process| process.kind != ProcessKind::OnDemand);
     processes
 }
 
-/// A frozen process does not tell its data directory. If one has locked `dir`, this gives that
-/// directory to it and to its supervisor, which has the same address.
-fn place_frozen_node(processes: &mut [LocalNode], dir: &Path) {
-    let holder = DataDir::lock_holder(dir);
-    let has_lock = |it: &&LocalNode| it.pid.is_some_and(|pid| Some(pid.to_string()) == holder);
-    let Some(node) = processes.iter().find(has_lock).filter(|it| !it.data_dir.is_absolute()) else {
-        return;
+fn is_identified(process: &LocalNode) -> bool {
+    process.kind != ProcessKind::Unidentified
+}
+
+/// Fails if one of the `processes` may be the node that the user means, and does not say.
+fn check_identified<'a>(mut processes: impl Iterator<Item = &'a LocalNode>) -> Result<()> {
+    let is_own = |process: &LocalNode| process.is_trusted || geteuid().is_root();
+    let Some(silent) = processes.find(|it| !is_identified(it) && is_own(it)) else { return Ok(()) };
+    let advice = match silent.pid {
+        Some(pid) => format!("If it is frozen, run `kill -CONT {pid}`, and repeat this command"),
+        None => "It runs outside of this container; stop it there".to_owned(),
     };
-    let address = node.address.clone();
-    for process in processes.iter_mut().filter(|process| process.address == address) {
-        if !process.data_dir.is_absolute() || process.is_in(dir) {
-            process.data_dir = std::path::absolute(dir).unwrap_or_default();
+    bail!(
+        "nothing was stopped: the process at {} does not respond, so it is unknown which node it \
+         is. {advice}",
+        silent.address
+    )
+}
+
+/// Returns the identified processes, after waking the frozen ones of the node in `dir`. Its lock
+/// names that node, and its supervisor has the same address.
+fn processes_after_waking(dir: &Path) -> Result<Vec<LocalNode>> {
+    let mut all = processes();
+    let holder = DataDir::lock_holder(dir);
+    let is_in_dir = |it: &&LocalNode| {
+        it.pid.is_some_and(|pid| Some(pid.to_string()) == holder)
+            || (is_identified(it) && it.is_in(dir))
+    };
+    let address = all.iter().find(is_in_dir).map(|process| process.address.clone());
+    let is_frozen = |it: &&LocalNode| !is_identified(it) && Some(&it.address) == address.as_ref();
+    let frozen = all.iter().filter(is_frozen).filter_map(|process| process.pid).collect_vec();
+    if !frozen.is_empty() {
+        for pid in frozen {
+            // After an error, the process stays unidentified.
+            let _ = kill_process(pid, Signal::CONT);
         }
+        all = processes();
     }
+    check_identified(all.iter().filter(is_frozen))?;
+    all.retain(is_identified);
+    Ok(all)
 }

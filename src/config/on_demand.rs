@@ -29,7 +29,7 @@ const EXCLUDING_KEYS: [&str; 5] = ["nodes", "join", "invitation", "tokens", "sec
 /// Why no command may start a node here.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum Obstacle {
+pub enum NoStart {
     #[error("this machine has had {} in {}, and a second ledger could not trace its copies. {advice}",
         node.name.as_ref().map_or("a node", NodeName::as_str), node.dir.clone().unwrap_or_default().display())]
     KnownNode { node: NodeRef, advice: String },
@@ -41,43 +41,53 @@ pub enum Obstacle {
     Service(Package),
     #[error("this command runs under sudo. {}", WayBack::LeaveOutSudo(None).describe(Runner::Terminal))]
     Sudo,
+    #[error("no command starts a service or a container. Instead, {}", Step::AskServe)]
+    NotInTerminal,
     #[error(
-        "no command starts a node with these settings, because {0}. Instead, {step}",
-        step = Step::AskServe
+        "no command starts this node, because {origin} sets {key}. Instead, {}",
+        Step::AskServe
     )]
-    NeedsServe(String),
+    Setting { origin: String, key: &'static str },
+    #[error("no command starts a node that has a certificate. Instead, {}", Step::AskServe)]
+    Certificate,
+    #[error("you have a single node's ledger in {}, which STEGCLUSTER_DATA_DIR can choose. But {other}",
+        dir.display())]
+    SeveralLedgers { dir: PathBuf, other: Box<Self> },
     #[error(transparent)]
     Settings(#[from] ConfigError),
 }
 
 /// Returns the configuration of the node that a command may start. Its `start` is
 /// [`Start::Resume`], or else [`Start::Init`], which needs the user's decision. Blocks on the disk.
-pub fn plan(layers: Layers) -> Result<ServeConfig, Box<Obstacle>> {
+pub fn plan(layers: Layers) -> Result<ServeConfig, Box<NoStart>> {
     let user = UserNodes::find(layers.user_dirs.clone());
     let package = layers.package_file.as_deref().and_then(Package::read);
     let given = layers.environment.over(&layers.file);
     if layers.runner != Runner::Terminal {
-        return Err(Obstacle::NeedsServe("it runs as a service, or in a container".into()).into());
+        return Err(NoStart::NotInTerminal.into());
     }
     if let Some(key) = EXCLUDING_KEYS.into_iter().find(|key| given.has(key)) {
-        return Err(Obstacle::NeedsServe(format!("{} sets {key}", given.source(key))).into());
+        return Err(NoStart::Setting { origin: given.source(key).to_string(), key }.into());
     }
     let named = given.text("data_dir").map(|setting| members_at(Path::new(setting)));
     check_no_peers(named.iter().flatten().chain(user.members()), &user)?;
-    let resolved = resolve(&Layers { flags: overrides(), ..layers }).map_err(Obstacle::from)?;
-    resolved.check_start().map_err(Obstacle::from)?;
+    let resolved = resolve(&Layers { flags: overrides(), ..layers }).map_err(NoStart::from)?;
+    resolved.check_start().map_err(NoStart::from)?;
     let config = resolved.config;
     if config.tls.is_some() {
-        return Err(Obstacle::NeedsServe("it has a certificate".into()).into());
+        return Err(NoStart::Certificate.into());
     }
     let stored = inspect(&config.data_dir);
     if let Some(package) = package.as_ref().filter(|package| is_of(package, &stored.dir)) {
-        return Err(Obstacle::Service(package.clone()).into());
+        return Err(NoStart::Service(package.clone()).into());
     }
     if config.start == Start::Init {
         check_new_ledger(&stored, &user, package)?;
     } else {
-        check_single_node(&config, &stored, &user, given.has("data_dir"))?;
+        check_single_node(&config, &stored, &user)?;
+        if !given.has("data_dir") {
+            check_only_ledger(&stored, &user, package)?;
+        }
     }
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     Ok(ServeConfig { listen, lifetime: Lifetime::OnDemand, ..config })
@@ -107,7 +117,7 @@ fn is_of(package: &Package, dir: &Path) -> bool {
 fn check_no_peers<'a>(
     mut members: impl Iterator<Item = &'a Stored>,
     user: &UserNodes,
-) -> Result<(), Box<Obstacle>> {
+) -> Result<(), Box<NoStart>> {
     if let Some(member) = members.find(|member| member.history != PeerHistory::Single) {
         return Err(known_node(member.node_ref(), user));
     }
@@ -117,24 +127,32 @@ fn check_no_peers<'a>(
     }
 }
 
-/// Checks that `stored` has an intact single node without protections, and that the user means it.
+/// Checks that `stored` has an intact single node without protections.
 fn check_single_node(
     config: &ServeConfig,
     stored: &Stored,
     user: &UserNodes,
-    is_dir_named: bool,
-) -> Result<(), Box<Obstacle>> {
+) -> Result<(), Box<NoStart>> {
     let is_usable = matches!(stored.data, NodeData::Member(_))
         && stored.history == PeerHistory::Single
         && stored.check_restrictions(config).is_ok();
     if !is_usable {
         return Err(known_node(stored.node_ref(), user));
     }
+    Ok(())
+}
+
+/// Checks that the user can mean no other ledger than the one in `stored`.
+fn check_only_ledger(
+    stored: &Stored,
+    user: &UserNodes,
+    package: Option<Package>,
+) -> Result<(), Box<NoStart>> {
+    check_no_cluster(user, package)
+        .map_err(|other| NoStart::SeveralLedgers { dir: stored.dir.clone(), other })?;
     // The user's newest copies are in the ledger that ran last.
     match user.remembered.iter().find(|(_, data)| data.has_member()) {
-        Some((last, _)) if !is_dir_named && !last.is_in(&stored.dir) => {
-            Err(known_node(node_ref(last), user))
-        }
+        Some((last, _)) if !last.is_in(&stored.dir) => Err(known_node(node_ref(last), user)),
         _ => Ok(()),
     }
 }
@@ -144,20 +162,13 @@ fn check_new_ledger(
     stored: &Stored,
     user: &UserNodes,
     package: Option<Package>,
-) -> Result<(), Box<Obstacle>> {
-    if let Some(package) = package.filter(|it| !it.nodes.is_empty() || it.may_have_data) {
-        return Err(Obstacle::Service(package).into());
-    }
+) -> Result<(), Box<NoStart>> {
+    check_no_cluster(user, package)?;
     if user.dirs.is_sudo {
-        return Err(Obstacle::Sudo.into());
+        return Err(NoStart::Sudo.into());
     }
     if let Some((node, _)) = user.remembered.iter().find(|(node, _)| !is_discarded(node)) {
         return Err(known_node(node_ref(node), user));
-    }
-    for dir in user.dirs.local_clusters() {
-        if let nodes @ 1.. = members_at(&dir.join("{id}")).len() {
-            return Err(Obstacle::LocalCluster { dir, nodes }.into());
-        }
     }
     // A crash may have interrupted a node that was about to found a cluster with others.
     let is_founding_with_others =
@@ -169,12 +180,26 @@ fn check_new_ledger(
     }
 }
 
+/// Checks for the ledgers that the user's remembered nodes do not show: that of the package, and
+/// those that `serve --local` keeps.
+fn check_no_cluster(user: &UserNodes, package: Option<Package>) -> Result<(), Box<NoStart>> {
+    if let Some(package) = package.filter(|it| !it.nodes.is_empty() || it.may_have_data) {
+        return Err(NoStart::Service(package).into());
+    }
+    for dir in user.dirs.local_clusters() {
+        if let nodes @ 1.. = members_at(&dir.join("{id}")).len() {
+            return Err(NoStart::LocalCluster { dir, nodes }.into());
+        }
+    }
+    Ok(())
+}
+
 fn node_ref(node: &LocalNode) -> NodeRef {
     let name = node.membership.as_ref().map(|membership| membership.id.clone());
     NodeRef { name, dir: Some(node.data_dir.clone()) }
 }
 
-fn known_node(node: NodeRef, user: &UserNodes) -> Box<Obstacle> {
+fn known_node(node: NodeRef, user: &UserNodes) -> Box<NoStart> {
     let advice = match WayBack::find(user, node.name.as_ref(), None) {
         Some(way_back) => way_back.describe(Runner::Terminal),
         None => format!(
@@ -182,5 +207,5 @@ fn known_node(node: NodeRef, user: &UserNodes) -> Box<Obstacle> {
             Step::SetAside(node.clone()).describe(Runner::Terminal)
         ),
     };
-    Obstacle::KnownNode { node, advice }.into()
+    NoStart::KnownNode { node, advice }.into()
 }

@@ -27,10 +27,10 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::clock;
+use crate::draft::PRIVATE_DIR_MODE;
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
-const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,6 +82,9 @@ pub struct LocalNode {
     pub runner: Runner,
     /// The node's name.
     pub name: Option<NodeName>,
+    /// Where the node listens for its peers. Not in the state directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raft_listen: Option<SocketAddr>,
     /// Where the node keeps a copy of its log.
     pub log_file: Option<PathBuf>,
     /// The process, as the kernel names it to this command. `None` if it is in a container.
@@ -93,13 +96,17 @@ pub struct LocalNode {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProcessKind {
-    /// A node that `serve` runs. Only these serve any command.
+    /// A node that `serve` runs. Commands that need no ledger use only these.
     #[default]
     Node,
-    /// A node that runs only while commands hold a lease on it.
+    /// A node that runs only while commands have a claim on it.
     OnDemand,
-    /// The supervisor of the node in its data directory, or of those below that directory.
+    /// The supervisor of the node in its data directory, or of those below that directory. A node
+    /// counts as one while it waits for the end of an injected crash.
     Supervisor,
+    /// A process that does not respond, such as a frozen one. Only its address and its id are known.
+    #[serde(skip)]
+    Unidentified,
 }
 
 impl LocalNode {
@@ -273,7 +280,9 @@ fn listen(
 /// Returns the nodes that `serve` runs on this host, sorted by address. For a node that does not
 /// respond, only `address` and `pid` are set.
 pub fn running() -> Vec<LocalNode> {
-    processes().into_iter().filter(|process| process.kind == ProcessKind::Node).collect()
+    let may_be_node =
+        |it: &LocalNode| matches!(it.kind, ProcessKind::Node | ProcessKind::Unidentified);
+    processes().into_iter().filter(may_be_node).collect()
 }
 
 /// Like [`running`], with the processes of every kind.
@@ -298,9 +307,29 @@ fn running_in(namespace: &SocketNamespace) -> Vec<LocalNode> {
 /// Returns true if a node was started on this host, even if it does not listen yet. Without Linux's
 /// `/proc`, only a node that has announced itself counts.
 pub fn is_any_started() -> bool {
+    !started().is_empty() || !running().is_empty()
+}
+
+/// Like [`processes`], but first gives each process of `serve` a moment to announce itself. A node
+/// has no socket while it starts, or restarts in place.
+pub fn settled_processes() -> Vec<LocalNode> {
+    let deadline = clock::now() + TIMEOUT;
+    loop {
+        let processes = processes();
+        let is_known =
+            |pid: &Pid| *pid == getpid() || processes.iter().any(|it| it.pid == Some(*pid));
+        if started().iter().all(is_known) || clock::now() >= deadline {
+            return processes;
+        }
+        crate::rt::sleep_blocking(CONNECT_BACKOFF);
+    }
+}
+
+/// Returns the processes that run `serve` on this host, as far as Linux's `/proc` shows them.
+fn started() -> Vec<Pid> {
     let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").ok();
-    let is_node = |process: PathBuf| {
+    let is_node = |process: &PathBuf| {
         let command_line = fs::read(process.join("cmdline")).unwrap_or_default();
         // Only root sees the network namespace of another user's process, such as a system service.
         let is_elsewhere =
@@ -308,15 +337,16 @@ pub fn is_any_started() -> bool {
         is_serve(&command_line, &program) && !is_elsewhere()
     };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes.map(|entry| entry.path()).any(is_node) || !running().is_empty()
+    let pid = |process: PathBuf| Pid::from_raw(process.file_name()?.to_str()?.parse().ok()?);
+    processes.map(|entry| entry.path()).filter(is_node).filter_map(pid).collect()
 }
 
-/// Returns true if the null-separated `command_line` runs `serve`, with a program of the same file
+/// Returns true if the null-separated `command_line` runs `serve`, or is about to, with a program of the same file
 /// name as `program`.
 fn is_serve(command_line: &[u8], program: &Path) -> bool {
     let mut words = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes);
     words.next().is_some_and(|first| Path::new(first).file_name() == program.file_name())
-        && words.next().is_some_and(|second| second == "serve")
+        && words.next().is_some_and(|second| second == "serve" || second == "_restart")
 }
 
 /// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot
@@ -368,7 +398,9 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
     let mut node: LocalNode =
         match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
             Ok(_) => serde_json::from_slice(&message).ok()?,
-            Err(_) => LocalNode { address, ..LocalNode::default() },
+            Err(_) => {
+                LocalNode { address, kind: ProcessKind::Unidentified, ..LocalNode::default() }
+            }
         };
     // Another user's node could name any private file, and would then get its content as a token.
     if is_trusted && node.admin_token.is_none() {

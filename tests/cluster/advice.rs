@@ -158,7 +158,7 @@ fn wrong_secret(lab: &mut Lab<'_>) {
     if lab.is_packaged() {
         lab.follow("n3", &advice, "systemctl restart");
     } else {
-        assert!(advice.contains("stop the node, and start it again"), "{advice}");
+        assert!(advice.contains("`stegcluster serve --restart`"), "{advice}");
         lab.stop("n3");
         lab.start_listed("n3", LIST, Some(SECRET));
     }

@@ -91,6 +91,7 @@ fn commands_share_the_node_and_serve_waits_for_them() {
         machines.start_node("n1", "stegcluster serve");
         machines.wait_logged(&["this node starts when that command ends"]);
         machines.check("n1", MARK, 0, &[]);
+        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=other {TRACE}"), 0, &["made for Ida"]);
         machines.check("n1", "cat gate >copy.jpg", 0, &[]);
         machines.join_background();
         assert_eq!(machines.wait_healthy("n1").own().unwrap().http_port, 8081);
@@ -301,5 +302,73 @@ fn node_of_the_package_is_left_to_systemd() {
                 &["systemctl start stegcluster@n1"],
             );
         }
+    });
+}
+
+#[test]
+fn one_ledger_begins_and_only_if_there_is_something_to_mark() {
+    on_machines(1, &[], |machines| {
+        for image in ["nope.jpg", "empty"] {
+            let line = format!("mkdir -p empty; stegcluster mark {image} --for A --init");
+            assert_starts_nothing(machines, &line, 1, &[]);
+        }
+        let at_once = "for name in a b c d; do
+            STEGCLUSTER_DATA_DIR=dir-$(echo $name | tr cd ab) stegcluster mark photo.jpg --for $name --init &
+            done; wait; ls -d dir-*";
+        let text = machines.check("n1", at_once, 0, &["no ledger was begun"]);
+        assert_eq!(text.matches("your new ledger").count(), 1, "{text}");
+        machines.check("n1", "test $(ls -d dir-* | wc -l) = 1", 0, &[]);
+    });
+}
+
+#[test]
+fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
+    on_machines(1, &[], |machines| {
+        leave_ledger(machines, "--data-dir other");
+        machines.start_node(
+            "n1",
+            "stegcluster serve --init --data-dir $HOME/.local/share/stegcluster/node",
+        );
+        machines.wait("n1", &format!("grep -l {NODE_DIR} {STATE_DIR}/*.json"), 0, &[]);
+        assert!(machines.stop_nodes("n1"));
+
+        start_blocked_mark(machines);
+        machines.start_node("n1", "stegcluster serve --data-dir other");
+        machines.wait_healthy("n1");
+        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR={NODE_DIR} {MARK}"), 0, &[]);
+        machines.check("n1", "stegcluster records list --servers 127.0.0.1", 0, &["Ida"]);
+        machines.check("n1", "cat gate >copy.jpg", 0, &[]);
+        machines.join_background();
+        assert!(machines.stop_nodes("n1"));
+
+        // A command's run counts as the last one too.
+        let list_in = |dir: &str| format!("STEGCLUSTER_DATA_DIR={dir} stegcluster records list");
+        machines.check(
+            "n1",
+            &format!("{}; stegcluster records list", list_in(NODE_DIR)),
+            0,
+            &["Tom"],
+        );
+        machines.check("n1", &list_in("other"), 0, &["Ida"]);
+        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir"]);
+
+        machines.start_node("n1", "stegcluster serve --local 2 --data-dir kept >>log");
+        machines.wait_healthy("n1");
+        assert!(machines.stop_nodes("n1"));
+        machines.check("n1", &list_in(NODE_DIR), 0, &["Tom"]);
+        for line in [MARK, TRACE] {
+            assert_starts_nothing(machines, line, 4, &["serve --local 2", "STEGCLUSTER_DATA_DIR"]);
+        }
+    });
+}
+
+#[test]
+fn lock_of_another_program_blocks_neither_serve_nor_its_commands() {
+    on_machines(1, &["flock"], |machines| {
+        machines.check("n1", &format!("{MARK} --init"), 0, &[]);
+        machines.start_node("n1", &format!("flock --no-fork {NODE_DIR} stegcluster serve"));
+        machines.wait_logged(&["keeps a lock on"]);
+        machines.wait_healthy("n1");
+        machines.check("n1", TRACE, 0, &["made for Ida"]);
     });
 }

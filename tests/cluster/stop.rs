@@ -117,3 +117,39 @@ fn restart_replaces_the_node_unless_its_settings_are_wrong() {
         assert!(machines.stop_nodes("n1"), "{}", machines.logs());
     });
 }
+
+#[test]
+fn stop_ends_a_node_in_and_around_an_injected_crash() {
+    on_machines(1, &[], |machines| {
+        for (action, pause) in [("crash", "0"), ("crash", "0.5"), ("term", "0")] {
+            machines.start_node("n1", "stegcluster serve --init");
+            let node = node_pid(machines);
+            let script = format!(
+                r#"curl -sf 127.0.0.1:8081/admin/faults -H "Authorization: Bearer $(cat {NODE_DIR}/admin.token)" \
+                     -H 'Content-Type: application/json' -d '{{"action":"{action}","restart_after_ms":20000}}'
+                   sleep {pause}; timeout 15 stegcluster stop; ! grep -s '^State:.[^Z]' /proc/{node}/status"#
+            );
+            machines.check("n1", &script, 0, &["Stopped the node"]);
+            machines.stop_nodes("n1");
+        }
+    });
+}
+
+#[test]
+fn frozen_node_is_stopped_only_if_a_lock_places_it() {
+    on_machines(1, &[], |machines| {
+        for (dir, port) in [("a", 9001), ("b", 9002)] {
+            let flags = format!("--init --data-dir {dir} --listen 127.0.0.1:{port}");
+            machines.start_node("n1", &format!("stegcluster serve {flags}"));
+            machines.wait("n1", &format!("curl -sf 127.0.0.1:{port}/readyz"), 0, &[]);
+        }
+        let third = "stegcluster serve --init --data-dir c --listen 127.0.0.1:9002";
+        machines.check_refused("n1", third, "serve --restart --data-dir");
+        machines.check("n1", "cp b/LOCK pid; kill -STOP $(cat a/LOCK) $(cat pid); rm -r b", 0, &[]);
+        machines.check("n1", "stegcluster stop", 1, &["does not respond", "kill -CONT"]);
+        machines.check("n1", "stegcluster stop --data-dir a", 0, &["Stopped the node"]);
+        machines.check("n1", "stegcluster stop", 1, &["does not respond"]);
+        machines.check("n1", "kill -CONT $(cat pid); stegcluster stop", 1, &["the last copy"]);
+        assert_stops_all(machines, "stegcluster stop --accept-loss");
+    });
+}

@@ -9,18 +9,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_config::Start;
+use stegcluster_config::{ServeConfig, Start};
 use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 use stegcluster_platform::executable;
 use stegcluster_platform::rt::sleep_blocking;
 
-use super::lease;
-use crate::{exit, serve};
+use super::claim;
+use crate::exit;
 
 /// A signal that arrives before the node handles it may be lost, so it is repeated.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Run this user's single node while commands have a lease on it
+/// Run this user's single node while commands have a claim on it
 #[derive(Debug, Clone, clap::Args)]
 pub struct NodeArgs {
     /// The user has decided to begin a ledger
@@ -30,19 +30,19 @@ pub struct NodeArgs {
     pub(super) config: Option<PathBuf>,
 }
 
-/// Runs the node until the last lease has ended.
-pub fn run(args: &NodeArgs) -> Result<exit::Code> {
+/// Runs the node with `serve`, until the last claim has ended.
+pub fn run(args: &NodeArgs, serve: fn(ServeConfig) -> Result<exit::Code>) -> Result<exit::Code> {
     let config = super::plan(args.config.as_deref())?;
     ensure!(args.init || config.start != Start::Init, "its ledger is gone");
     let dir = config.data_dir.clone();
-    let watcher = std::thread::Builder::new().name("leases".into());
-    watcher.spawn(move || stop_after_last_lease(&dir)).context("cannot start a thread")?;
-    serve::run_on_demand(config)
+    let watcher = std::thread::Builder::new().name("claims".into());
+    watcher.spawn(move || stop_after_last_claim(&dir)).context("cannot start a thread")?;
+    serve(config)
 }
 
-fn stop_after_last_lease(dir: &Path) {
-    // After an error, no command can have a lease either.
-    let _lock = lease::wait_for_end(dir);
+fn stop_after_last_claim(dir: &Path) {
+    // After an error, no command can have a claim either.
+    let _lock = claim::wait_for_end(dir);
     while kill_process(getpid(), Signal::TERM).is_ok() {
         sleep_blocking(SIGNAL_INTERVAL);
     }

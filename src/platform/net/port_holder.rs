@@ -2,7 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::{fmt, fs};
+use std::{fmt, fs, thread};
+
+use rustix::process::getpid;
+use stegcluster_api::advice::{NodeRef, Step};
+
+use crate::local_node::{self, LocalNode, ProcessKind};
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
@@ -12,6 +17,12 @@ const WORD_DIGITS: usize = 8;
 /// Who has a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PortHolder {
+    /// A node with a lasting ledger, of this user or of the package.
+    Node {
+        pid: i32,
+        /// How to restart it.
+        advice: String,
+    },
     Process {
         pid: u32,
         name: String,
@@ -31,6 +42,12 @@ struct ListeningSocket {
 impl PortHolder {
     /// Returns who keeps this process from listening on `addr`. Blocks.
     pub fn of(addr: SocketAddr) -> Self {
+        // This thread may belong to a runtime, in which the query cannot run.
+        let query = thread::Builder::new().spawn(local_node::processes);
+        let announced = query.ok().and_then(|query| query.join().ok()).unwrap_or_default();
+        if let Some(node) = announced.into_iter().find_map(|node| Self::node_on(addr, node)) {
+            return node;
+        }
         let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
         let lines = tables.iter().flatten().flat_map(|table| table.lines());
         let mut sockets = lines.filter_map(ListeningSocket::parse);
@@ -41,11 +58,26 @@ impl PortHolder {
         let holder = processes.find_map(|process| socket.holder_at(&process.path()));
         holder.unwrap_or(Self::User(socket.uid))
     }
+
+    /// Returns `node`, if it is another process that listens on `addr`.
+    fn node_on(addr: SocketAddr, node: LocalNode) -> Option<Self> {
+        let pid = node.pid.filter(|pid| *pid != getpid())?.as_raw_pid();
+        let mut listening = node.address.parse().into_iter().chain(node.raft_listen);
+        let is_lasting = node.is_trusted && !node.is_temporary && node.kind == ProcessKind::Node;
+        (is_lasting && listening.any(|it| overlap(it, addr))).then(|| {
+            let step = Step::Restart(NodeRef { name: node.name, dir: Some(node.data_dir) });
+            Self::Node { pid, advice: step.describe(node.runner) }
+        })
+    }
 }
 
 impl fmt::Display for PortHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Node { pid, advice } => write!(
+                f,
+                "process {pid} (stegcluster), a node that runs already (to restart it, {advice})"
+            ),
             Self::Process { pid, name } => write!(f, "process {pid} ({name})"),
             Self::User(uid) => write!(
                 f,

@@ -22,7 +22,9 @@ const GROUP_READABLE_MODE: u32 = 0o640;
 /// Makes this process discoverable by local commands until it exits. Errors are only logged,
 /// because commands can still use `--servers`.
 pub fn announce(kind: ProcessKind, config: &ServeConfig) {
-    let node = LocalNode { kind, token_file: group_token_file(config), ..describe(config) };
+    let raft_listen = config.has_raft_port().then_some(config.raft_listen);
+    let node =
+        LocalNode { kind, raft_listen, token_file: group_token_file(config), ..describe(config) };
     let has_token = kind != ProcessKind::Supervisor && config.settings.tokens.is_none();
     if let Err(cause) =
         local_node::announce(node, local_address(config), has_token.then(local_token))
@@ -68,16 +70,20 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
     announced().advertise.clone_from(&own.http_addr);
     let membership = Some(RememberedMembership { id: config.id.clone(), cluster });
     let is_this = |node: &LocalNode| node.membership == membership && node.is_in(&config.data_dir);
-    let is_due = match config.lifetime {
-        Lifetime::Lasting => true,
-        Lifetime::Temporary => false,
-        // It must not replace the addresses at which `serve` runs this node.
+    let file = format!("{cluster}-{}.json", config.id);
+    match config.lifetime {
+        Lifetime::Lasting => {}
+        Lifetime::Temporary => return,
         Lifetime::OnDemand => {
-            !UserDirs::of_this_process().remembered().iter().any(|(_, node)| is_this(node))
+            // It must not replace the addresses at which `serve` runs this node. But the newest
+            // file tells which ledger ran last.
+            let known = UserDirs::of_this_process().remembered();
+            match known.iter().position(|(_, node)| is_this(node)) {
+                Some(0) => return,
+                Some(index) => return remembered::save(&file, &known[index].1),
+                None => {}
+            }
         }
-    };
-    if !is_due {
-        return;
     }
     let node = LocalNode {
         advertise: own.http_addr.clone(),
@@ -85,7 +91,7 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
         membership,
         ..describe(config)
     };
-    remembered::save(&format!("{cluster}-{}.json", config.id), &node);
+    remembered::save(&file, &node);
     let is_superseded =
         |it: &LocalNode| it.is_in(&node.data_dir) && it.membership != node.membership;
     // Ignore the error: another node that starts now may have been faster.

@@ -16,6 +16,7 @@ use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable;
+use stegcluster_platform::local_node::{LocalNode, ProcessKind, announced};
 
 /// Who starts a node again after an injected fault has stopped it.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +77,13 @@ pub(super) fn reexec() -> io::Error {
 /// Like [`reexec`], but the node stays down for `downtime`. This is as abrupt as SIGKILL: the
 /// kernel ends all threads and closes all connections, and only the log is flushed.
 pub(super) fn reexec_after(downtime: Duration) -> io::Error {
-    let wait = ["_restart", &downtime.as_millis().to_string(), "--"].map(OsString::from);
+    // The waiting process announces itself, so that the commands can find and stop it.
+    let LocalNode { address, data_dir, is_temporary, runner, name, .. } = announced().clone();
+    let kind = ProcessKind::Supervisor;
+    let waiting =
+        LocalNode { address, data_dir, is_temporary, runner, name, kind, ..LocalNode::default() };
+    let waiting = serde_json::to_string(&waiting).unwrap_or_default();
+    let wait = ["_restart", &downtime.as_millis().to_string(), &waiting, "--"].map(OsString::from);
     exec(wait.into_iter().chain(std::env::args_os().skip(1)))
 }
 

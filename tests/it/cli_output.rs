@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 
 use stegcluster_fixtures::has_terminal;
+use stegcluster_fixtures::images::PHOTO;
 
 use crate::cli::{stderr, stdout, stegcluster};
 use crate::passphrases::on_terminal;
@@ -54,6 +55,10 @@ const NO_SERVER: &str = "--servers=127.0.0.1:1";
 
 #[test]
 fn every_command_exits_with_4_if_no_node_responds() {
+    // `mark` asks no node unless it can read an image.
+    let dir = tempfile::tempdir().unwrap();
+    let image = dir.path().join("photo.png");
+    fs::write(&image, PHOTO).unwrap();
     for command in [
         "status",
         "kill-leader",
@@ -65,7 +70,7 @@ fn every_command_exits_with_4_if_no_node_responds() {
         "keys list",
         "backup create --out -",
         "trace -",
-        "mark - --for anna",
+        &format!("mark {} --for anna", image.display()),
     ] {
         let args: Vec<&str> = command.split(' ').chain([NO_SERVER]).collect();
         assert_eq!(stegcluster(&args, &[]).status.code(), Some(4), "{command}");

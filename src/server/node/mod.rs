@@ -12,6 +12,7 @@ mod non_members;
 pub mod old_data;
 pub mod preflight;
 mod readiness;
+mod recent_check;
 pub mod recovery;
 pub mod restart;
 mod rules;
@@ -355,7 +356,8 @@ impl Node {
         log::report_file();
         prepare_data_dir(config, datadir);
         if redundancy == Redundancy::OnlyCopy {
-            check_tables(datadir).map_err(OpenError::BeforeStore)?;
+            recent_check::run_if_due(config.lifetime, datadir.path(), || check_tables(datadir))
+                .map_err(OpenError::BeforeStore)?;
         }
         let disk = Disk::default();
         let store = open_store(datadir, disk.clone()).map_err(OpenError::BeforeStore)?;

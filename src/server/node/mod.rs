@@ -146,6 +146,9 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
 
 /// Runs [`old_data::upgrade`], if the data directory is this node's. Blocks on the disk.
 pub fn upgrade_data_dir(config: &ServeConfig) -> Result<(), ServeError> {
+    if !config.data_dir.is_dir() {
+        return Ok(());
+    }
     DataDir::check_owner(&config.data_dir, &config.id).map_err(NodeError::from)?;
     let result = old_data::upgrade(&config.data_dir);
     // Such a directory keeps its names, so a later erasure must list it.

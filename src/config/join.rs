@@ -260,6 +260,7 @@ mod tests {
         settings.split_whitespace().for_each(|it| flags.assignment(it).unwrap());
         let resolved = resolve(&Layers { flags, ..Layers::default() });
         let resolved = resolved.map_err(|error| error.to_string())?;
+        resolved.check_start().map_err(|error| error.to_string())?;
         assert!(!resolved.to_yaml().contains(&invitation(CLUSTER)));
         Ok(resolved.config)
     }

@@ -10,6 +10,7 @@
 # `jq`: also jq, which the examples in the help and in the docs use.
 # `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
 # `wrk`: also wrk, a load generator that is not ours.
+# `strace`: also strace, with which tests kill a migration at each step. Only on Linux.
 # `lints`: also git, clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
 # `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
@@ -25,7 +26,7 @@
 set -eu
 
 project=$(cd "$(dirname "$0")/../.." && pwd)
-known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler wrk lints"
+known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler wrk strace lints"
 # A newer version of a tool may need a newer Rust than ours.
 cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.154 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
 for tool in $cargo_tools; do known_groups="$known_groups ${tool%@*}"; done
@@ -316,6 +317,7 @@ need make
 ! wants python || have_python || missing="$missing python3"
 if [ "$(uname)" = Linux ]; then
   ! wants namespaces || need ip curl openssl
+  ! wants strace || need strace
 fi
 ! wants wrk || need wrk
 ! wants lints || need git shellcheck npm

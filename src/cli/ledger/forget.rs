@@ -35,8 +35,8 @@ use crate::output;
   stegcluster records list --for anna
   stegcluster records forget --for anna")]
 pub struct ForgetArgs {
-    /// The recipient's whole name; case does not matter. 'Name <mail address>' chooses one of
-    /// several people, and 'Name <>' the one without an address
+    /// The recipient's whole name; case does not matter. `Name <address>` chooses one of
+    /// several people, and `Name <>` the one without an address
     #[arg(long = "for", value_name = "NAME")]
     recipient: Recipient,
     /// Do not ask. Needed without a terminal

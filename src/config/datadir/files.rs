@@ -69,7 +69,7 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Locks `dir`, waiting up to [`LOCK_TIMEOUT`]. Writes the process id into the lock file, so that
+/// Locks `dir`, waiting up to `LOCK_TIMEOUT`. Writes the process id into the lock file, so that
 /// other processes can report who holds the lock.
 pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
     let path = dir.join(LOCK_FILE);

@@ -97,7 +97,7 @@ pub struct MarkArgs {
     /// Images or directories, or `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
-    /// Recipient of a copy: a name, or 'Name <mail address>'; may be repeated
+    /// Recipient of a copy: a name, or `Name <address>`; may be repeated
     #[arg(long = "for", value_name = "NAME", required_unless_present = "for_file")]
     recipients: Vec<Recipient>,
     /// A list of recipients; `-` is standard input

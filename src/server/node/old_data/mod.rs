@@ -1,11 +1,11 @@
 //! Opens the data directories of earlier versions. Begin with [`upgrade`].
 //!
-//! - A directory of 0.4.0 or later is upgraded in place, in the [`Action`]s that it needs. A copy of
+//! - A directory of 0.4.0 or later is upgraded in place, in the actions that it needs. A copy of
 //!   it stays until the node works.
 //! - A directory of 0.1.0 to 0.3.0 becomes a backup (`backup`), because its membership and its
 //!   protection have other forms. Its own files stay as they are.
 //!
-//! Each action is atomic, and [`plan`] derives the remaining ones from the files. So the next start
+//! Each action is atomic, and `plan` derives the remaining ones from the files. So the next start
 //! finishes an upgrade that was killed. `entries` has the old forms of what is in the database.
 //!
 //! Four other places know something of old directories:

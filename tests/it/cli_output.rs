@@ -59,7 +59,7 @@ fn every_command_exits_with_4_if_no_node_responds() {
     let dir = tempfile::tempdir().unwrap();
     let image = dir.path().join("photo.png");
     fs::write(&image, PHOTO).unwrap();
-    for command in [
+    let commands = [
         "status",
         "kill-leader",
         "transfer-leader",
@@ -70,10 +70,11 @@ fn every_command_exits_with_4_if_no_node_responds() {
         "keys list",
         "backup create --out -",
         "trace -",
-        &format!("mark {} --for anna", image.display()),
-    ] {
-        let args: Vec<&str> = command.split(' ').chain([NO_SERVER]).collect();
-        assert_eq!(stegcluster(&args, &[]).status.code(), Some(4), "{command}");
+    ];
+    let mark = vec!["mark", image.to_str().unwrap(), "--for", "anna"];
+    for mut args in commands.map(|line| line.split(' ').collect()).into_iter().chain([mark]) {
+        args.push(NO_SERVER);
+        assert_eq!(stegcluster(&args, &[]).status.code(), Some(4), "{args:?}");
     }
 }
 

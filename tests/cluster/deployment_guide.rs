@@ -22,6 +22,8 @@ fn wait_for_load(machines: &Machines, machine: &str) {
 
 #[track_caller]
 fn assert_80_cols(text: &str) {
+    // A path cannot be wrapped, and this machine's temporary directory may have a long one.
+    let text = text.replace(std::env::temp_dir().to_str().unwrap(), "/tmp");
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 

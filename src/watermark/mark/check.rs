@@ -124,7 +124,7 @@ fn informed_residual(attacked: &Attacked, frame: Frame, original: &Layer) -> Opt
     let to_image = frame.to_pixels().then(&Homography::scaling([1.0 / attacked.factor; 2]));
     let image = ImageView { width, height, samples: &samples };
     let seen = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?.resample(None);
-    let reference = original.reference(frame, &Homography::scaling([1.0; 2]))?;
+    let reference = original.rectify(frame, &Homography::scaling([1.0; 2]))?;
     reference.residuals(&reference.pair(seen.luma, seen.inside), true).strokes
 }
 

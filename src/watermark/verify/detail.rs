@@ -14,7 +14,7 @@
 use itertools::izip;
 
 use crate::signal::fingerprint::LOW_CHIP_FACTOR;
-use crate::verify::original::{Pair, Reference, subtract_locally};
+use crate::verify::original::{Pair, RectifiedOriginal, subtract_locally};
 use crate::vision::plane::{Plane, upsample};
 
 /// The number of bands of detail.
@@ -146,7 +146,7 @@ pub(crate) struct Detail {
 
 impl Detail {
     /// Returns `None` if the image is narrower than a tile.
-    pub fn new(reference: &Reference, pair: &Pair) -> Option<Self> {
+    pub fn new(reference: &RectifiedOriginal, pair: &Pair) -> Option<Self> {
         let Pair { suspect, toned, valid } = pair;
         if (suspect.width.min(suspect.height) as f64) < TILE_SAMPLES {
             return None;

@@ -10,7 +10,7 @@ use crate::suspect::SuspectImage;
 use crate::verify::colour::foreign_share;
 use crate::verify::detail::Detail;
 use crate::verify::displacement::Displacement;
-use crate::verify::original::{CELL_UNITS, Original, Pair, Reference};
+use crate::verify::original::{CELL_UNITS, Original, Pair, RectifiedOriginal};
 use crate::verify::similarity::{Comparison, Verdict};
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::homography::Homography;
@@ -50,7 +50,7 @@ enum Rectification {
         flow: Option<Flow>,
     },
     Informed {
-        reference: Reference,
+        reference: RectifiedOriginal,
         rectified: Rectified,
         /// It is computed on first use.
         pair: OnceCell<Box<Pair>>,
@@ -88,9 +88,9 @@ impl Observation {
         let resampler = Resampler::new(&luma, to_suspect, frame.extent(), frame.samples())?;
         let mut rectified = resampler.resample(None);
         let mut flow = None;
-        let references =
-            original.layers.iter().filter_map(|layer| layer.reference(frame, to_original));
-        let compared = references.map(|reference| (reference.compare(&rectified), reference));
+        let originals =
+            original.layers.iter().filter_map(|layer| layer.rectify(frame, to_original));
+        let compared = originals.map(|reference| (reference.compare(&rectified), reference));
         let (mut comparison, reference) = compared.max_by(|(a, _), (b, _)| a.order(b))?;
         let mut displacement = Displacement::new(frame);
         // The comparison with the thumbnail tolerates as much misalignment as can be repaired.
@@ -174,7 +174,7 @@ impl Observation {
         Detail::new(reference, pair.get_or_init(|| self.pair(reference, rectified)))
     }
 
-    fn pair(&self, reference: &Reference, rectified: &Rectified) -> Box<Pair> {
+    fn pair(&self, reference: &RectifiedOriginal, rectified: &Rectified) -> Box<Pair> {
         Box::new(reference.pair(rectified.luma.clone(), self.valid(rectified)))
     }
 

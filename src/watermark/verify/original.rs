@@ -123,16 +123,20 @@ impl Layer {
     }
 
     /// Rectifies the original to `frame`. `to_original` maps that frame to the original's own.
-    pub fn reference(&self, frame: Frame, to_original: &Homography) -> Option<Reference> {
+    pub fn rectify(&self, frame: Frame, to_original: &Homography) -> Option<RectifiedOriginal> {
         let image = self.image();
         let to_image = to_original.then(&self.to_pixels);
         let resampler = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?;
-        Some(Reference { frame, luma: resampler.resample(None).luma, mask: OnceCell::new() })
+        Some(RectifiedOriginal {
+            frame,
+            luma: resampler.resample(None).luma,
+            mask: OnceCell::new(),
+        })
     }
 }
 
 /// An original with two samples per chip.
-pub(crate) struct Reference {
+pub(crate) struct RectifiedOriginal {
     frame: Frame,
     pub luma: Plane,
     /// It is computed on first use.
@@ -148,7 +152,7 @@ pub(crate) struct Pair {
     pub valid: Plane,
 }
 
-impl Reference {
+impl RectifiedOriginal {
     /// Pairs the original with a `suspect` that was rectified to the same frame. See
     /// [`Pair::valid`].
     pub fn pair(&self, suspect: Plane, valid: Plane) -> Pair {

@@ -7,8 +7,7 @@
 pub mod claim;
 pub mod node;
 
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use stegcluster_config::{Layer, ServeConfig, Start, resolve};
 use stegcluster_ops::discovery::{Cluster, DiscoveryError, SeedServers};
 use stegcluster_ops::own_node::OwnNode;
 use stegcluster_platform::clock;
-use stegcluster_platform::draft::PRIVATE_DIR_MODE;
+use stegcluster_platform::draft::create_private_dir;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::observe::log;
 use stegcluster_platform::rt::sleep_blocking;
@@ -230,10 +229,6 @@ fn begin(seeds: &SeedServers, args: NodeArgs) -> Result<Cluster> {
         }
     }
     Ok(cluster)
-}
-
-fn create_private_dir(dir: &Path) -> std::io::Result<()> {
-    DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(dir)
 }
 
 /// Returns the cluster of the on-demand node in `dir`, or else that of a node which `serve` runs.

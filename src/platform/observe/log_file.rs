@@ -1,11 +1,11 @@
 //! A log file of bounded size. When it is full, it replaces the earlier file, whose name ends in `.1`.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::draft::{PRIVATE_DIR_MODE, PRIVATE_MODE, parent_dir};
+use crate::draft::{PRIVATE_MODE, create_private_dir, parent_dir};
 
 /// Opens the file for each line. So a node and its supervisor can share it, and an operator may
 /// delete it at any time.
@@ -19,7 +19,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     let open = || File::options().append(true).create(true).mode(PRIVATE_MODE).open(path);
     match open() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(parent_dir(path))?;
+            create_private_dir(parent_dir(path))?;
             open()
         }
         result => result,

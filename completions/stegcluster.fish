@@ -244,7 +244,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'Your unmarked original, or a directory of originals; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use no original, not even those that this machine remembers from `mark`'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l blind -d 'Use none of the node\'s references'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'

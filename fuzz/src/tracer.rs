@@ -31,7 +31,7 @@ const SLOW_INTERVAL: u32 = 64;
 /// What all inputs share.
 struct Scene {
     index: MemoryIndex,
-    originals: [Original; 1],
+    originals: [Arc<Original>; 1],
     /// The luma of the leaked copy.
     leak: Image,
 }
@@ -47,7 +47,7 @@ static SCENE: LazyLock<Scene> = LazyLock::new(|| {
     }
     let copy = host.embed(&embedder, LEAKED_ID).expect("the photo takes a watermark");
     let leak = ImageFile::open(&copy.file).and_then(ImageFile::decode).expect("we wrote it");
-    let originals = [Original::open(PHOTO, digest).expect("a valid photo")];
+    let originals = [Arc::new(Original::open(PHOTO, digest).expect("a valid photo"))];
     Scene { index, originals, leak: luma(&leak, None) }
 });
 
@@ -120,8 +120,7 @@ pub fn tracer(input: &[u8]) {
         }
     };
     let steps = SlowSteps::of(input);
-    let originals: &[&Original] =
-        if steps.aligns_original { &SCENE.originals.each_ref() } else { &[] };
+    let originals = if steps.aligns_original { &SCENE.originals[..] } else { &[] };
     let query = Query { originals, ..Query::new(&suspect) };
     let Ok(findings) = if steps.searches_pattern {
         trace(&SCENE.index, query)

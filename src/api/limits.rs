@@ -32,9 +32,11 @@ pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 pub const PART_HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of originals in one trace request (HTTP 400).
 pub const TRACE_ORIGINALS_MAX: usize = 16;
-/// The command searches for each of up to this many originals, and ranks more first. The dashboard
-/// takes no more.
-pub const TRACE_ORIGINALS_UNRANKED_MAX: usize = 3;
+/// Our clients add up to this many originals to a trace request, so that each is searched. Of more,
+/// the node's index chooses.
+pub const TRACE_ORIGINALS_ATTACHED_MAX: usize = 3;
+/// Maximum number of ids in one question for missing references. They fit into a small body.
+pub const REFERENCE_IDS_MAX: usize = 200;
 
 /// Default time that a request may wait for memory or a codec thread while its queue does not move
 /// (HTTP 503).
@@ -155,6 +157,9 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Free space below which a node reports a full disk and transfers leadership. An erasure leaves
 /// at least this much free.
 pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
+/// Free space below which a node adds no reference. It is above the threshold of the alert for a
+/// filling disk, and leaves the rest to the ledger.
+pub const REFERENCE_RESERVE_BYTES: u64 = 768 * 1024 * 1024;
 /// Free space, in bytes, at which the disk no longer counts as full.
 pub const DISK_RESUME_BYTES: u64 = 96 * 1024 * 1024;
 

@@ -22,7 +22,8 @@ use crate::serve_config::ServeConfig;
 use crate::values::SoloAfter;
 
 /// The settings that can restrict a node.
-const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
+const RESTRICTING_KEYS: [&str; 5] =
+    ["listen", "raft_listen", "solo_after", "references", "public_url"];
 
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,6 +231,7 @@ impl Layer {
             "listen" => !config.listen.ip().is_unspecified(),
             "raft_listen" => !config.raft_listen.ip().is_unspecified(),
             "solo_after" => config.settings.solo_after == SoloAfter::Never,
+            "references" => !config.settings.references,
             // Behind a proxy, a request from this machine may be a stranger's.
             _ => config.settings.public_url.is_some(),
         };
@@ -248,7 +250,7 @@ fn is_wider(key: &str, now: &str, earlier: &str) -> bool {
 /// Returns the flag of `serve` that sets the restricting setting `key` to `value`.
 pub fn flag(key: &str, value: &str) -> String {
     match key {
-        "public_url" => format!("--set {key}={value}"),
+        "public_url" | "references" => format!("--set {key}={value}"),
         _ => format!("--{} {value}", key.replace('_', "-")),
     }
 }

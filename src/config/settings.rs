@@ -151,8 +151,8 @@ pub struct Settings {
     pub secret_file: Option<PathBuf>,
     /// Allow the node to start with less protection than it had last time
     ///
-    /// A node remembers its listen addresses, --solo-after never, and the URL of its proxy
-    /// (public_url). If it last ran with HTTPS, a secret file or tokens, it refuses to start
+    /// A node remembers its listen addresses, --solo-after never, references=false, and the URL
+    /// of its proxy (public_url). If it last ran with HTTPS, a secret file or tokens, it refuses to start
     /// without them. With this flag, you can remove or loosen these restrictions, and the change
     /// also holds for later starts. Leave the flag out afterwards, so that the node notices if a
     /// protection is missing by mistake.
@@ -171,6 +171,10 @@ pub struct Settings {
     /// quarter of memory_mib]
     #[arg(value_parser = integer(0..=limits::COVER_CACHE_MIB_MAX))]
     pub cover_cache_mib: u64,
+    /// Keep a reference of each marked image in the data directory, and trace with those. With
+    /// false, the node neither makes nor uses any, also after a restart
+    #[arg(default_value_t = true, action = ArgAction::Set)]
+    pub references: bool,
     /// How long a request may wait for memory or a codec thread while no other request makes
     /// progress, in seconds
     #[arg(default_value_t = limits::QUEUE_TIMEOUT.as_secs())]

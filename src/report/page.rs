@@ -60,8 +60,6 @@ pub struct Report<'a> {
     pub originals: &'a BTreeMap<Digest, &'a [u8]>,
     /// The result of tracing `file`.
     pub response: &'a TraceResponse,
-    /// True if the trace had originals.
-    pub has_originals: bool,
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
     /// The time of the trace, in milliseconds since 1970.
@@ -77,7 +75,7 @@ impl Report<'_> {
 
     fn render(&self) -> String {
         let response = self.response;
-        let summary = summary(response, self.has_originals);
+        let summary = summary(response);
         let (other_images, entries): (Vec<_>, Vec<_>) =
             summary.entries.iter().partition(|entry| entry.is_other_image);
         let body = html! {
@@ -489,9 +487,8 @@ mod tests {
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);
-        let response = &response.clone().with_findings(true);
-        Report { name, file, originals, response, has_originals: true, is_stale: false, time_ms: 0 }
-            .html()
+        let response = &stegcluster_fixtures::traces::with_findings(response, true);
+        Report { name, file, originals, response, is_stale: false, time_ms: 0 }.html()
     }
 
     #[test]

@@ -16,6 +16,8 @@ const CHANCE_MIN: f64 = 1e-9;
 /// This is the lowest value that is rounded to 80 %.
 const SIMILARITY_SHOWN: f64 = 0.795;
 
+const NOT_COMPARED: &str = "not compared with its original";
+
 /// The result of a trace, in words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
@@ -62,10 +64,11 @@ struct ProvedFinding<'a> {
     copies: Vec<&'a RecordView>,
     /// `None` for a stego image, which has no recipient.
     headline: Option<String>,
+    needs_original: bool,
 }
 
-/// Words `response`. `has_originals` is true if the trace had originals.
-pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
+/// Words `response`. It asks for an original only if the response has that remedy.
+pub fn summary(response: &TraceResponse) -> Summary {
     let findings = proved_findings(response);
     let mut entries = Vec::new();
     if findings.len() > 1 {
@@ -76,12 +79,12 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
             "shows {} marked images, with the watermarks of the copies made for {names}",
             findings.len()
         ));
-        if !has_originals {
+        if response.remedy.is_some() {
             entry.details.push("add the originals to find more".to_owned());
         }
         entries.push(entry);
     }
-    entries.extend(findings.iter().map(|finding| finding.entry(response, has_originals)));
+    entries.extend(findings.iter().map(|finding| finding.entry(response)));
     let mut lead_entries: Vec<Entry> = Vec::new();
     for finding in &response.findings {
         let is_unproved_image = response.is_traced() && finding.records.is_empty();
@@ -99,16 +102,16 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
     let tampering = response.warnings.iter().find(|warning| warning.code == COPY_SUBTRACTED);
     entries.extend(tampering.map(|warning| Entry::new(format!("caution: {}", warning.message))));
     if entries.is_empty() {
-        entries.push(Entry::new(match (response.ledger_empty, has_originals) {
+        entries.push(Entry::new(match (response.ledger_empty, response.remedy) {
             (true, _) => {
                 "the ledger is empty; check that this is the right cluster and data directory, or \
                  restore a backup"
             }
-            (false, false) => {
+            (false, Some(_)) => {
                 "no marked image found; add your unmarked original, or crop the \
                 leak so that it shows only the image"
             }
-            (false, true) => {
+            (false, None) => {
                 "no marked image found; crop the leak so that it shows only the \
                 image, or try a better version of the leak"
             }
@@ -139,12 +142,13 @@ fn proved_findings(response: &TraceResponse) -> Vec<ProvedFinding<'_>> {
         image: finding.images.first().and_then(|&image| response.images.get(image)),
         copies: finding.records.iter().filter_map(|&record| response.records.get(record)).collect(),
         headline: response.headline(finding),
+        needs_original: finding.remedy.is_some(),
     };
     response.findings.iter().map(resolve).filter(|finding| !finding.copies.is_empty()).collect()
 }
 
 impl ProvedFinding<'_> {
-    fn entry(&self, response: &TraceResponse, has_originals: bool) -> Entry {
+    fn entry(&self, response: &TraceResponse) -> Entry {
         let is_file = |view: &&RecordView| response.is_file_of(view);
         let file = self.copies.iter().copied().find(is_file);
         if let (Some(file), 1) = (file, self.copies.len()) {
@@ -171,10 +175,10 @@ impl ProvedFinding<'_> {
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
-        if is_blind && has_originals {
-            details.push("not compared with its original".into());
-        } else if is_blind && partial.is_some() {
+        if self.needs_original && partial.is_some() {
             details.push("add the original to confirm this before you act on it".into());
+        } else if is_blind {
+            details.push(NOT_COMPARED.into());
         } else if is_informed && partial.is_some() {
             details.push(
                 "the recipient is named only for the part that matches; somebody else may have \
@@ -182,7 +186,8 @@ impl ProvedFinding<'_> {
                     .into(),
             );
         }
-        let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
+        let advice =
+            if self.needs_original { "; add the original for stronger evidence" } else { "" };
         for view in &self.copies {
             let own = || scores().filter(|score| score.record == view.record.id);
             let shares: Option<Vec<f32>> = own().map(|score| score.marked_share).collect();
@@ -328,17 +333,18 @@ mod tests {
     use stegcluster_types::ForgeryCheck;
 
     use super::*;
-    use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming};
+    use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming, with_findings};
 
     /// Words `response` with the findings that a node would add.
     fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
-        super::summary(&response.clone().with_findings(has_originals), has_originals)
+        super::summary(&with_findings(response, has_originals))
     }
 
     /// Returns the summary without the lines that say what a name proves.
     fn findings_in(response: &TraceResponse, has_originals: bool) -> Vec<String> {
         let mut lines = summary(response, has_originals).lines();
         lines.retain(|line| !line.trim_start().starts_with("this does not prove"));
+        lines.retain(|line| line.trim_start() != NOT_COMPARED);
         lines
     }
 
@@ -443,8 +449,23 @@ add the original for stronger evidence";
 
     #[test]
     fn name_without_its_original_says_so() {
-        let lines = findings_in(&naming(&[&[&copy("anna", "a")]]), true);
-        assert!(lines.last().unwrap().contains("not compared with its original"), "{lines:?}");
+        let lines = summary(&naming(&[&[&copy("anna", "a")]]), true).lines();
+        assert!(lines.iter().any(|line| line == NOT_COMPARED), "{lines:?}");
+    }
+
+    #[test]
+    fn original_that_was_searched_is_never_asked_for() {
+        let [anna, bob] = [copy("anna", "a"), copy("bob", "b")];
+        let mut collage = naming(&[&[&anna], &[&bob]]);
+        collage.images[0].similarity = 0.4;
+        collage.images[1].scores[0].chance_if_forged = Some(1e-4);
+        let files = vec![anna.cover_sha256, bob.cover_sha256];
+        let searched = stegcluster_api::trace::SearchedOriginals { files, are_all: true };
+        for response in [collage, lead(LeadKind::Similar, &anna), naming(&[])] {
+            let summary = super::summary(&response.with_findings(&searched));
+            assert!(summary.remedy.is_none(), "{summary:?}");
+            assert!(!summary.lines().concat().contains("add "), "{summary:?}");
+        }
     }
 
     #[test]
@@ -525,7 +546,8 @@ add the original for stronger evidence";
             response.leads.extend(lead(LeadKind::Unconfirmed, record).leads);
         }
         let groups = |finding: Finding| [finding.records, finding.images, finding.leads];
-        let findings = response.with_findings(false).findings.into_iter().map(groups).collect_vec();
+        let findings =
+            with_findings(&response, false).findings.into_iter().map(groups).collect_vec();
         let expected: [[&[usize]; 3]; 3] =
             [[&[0], &[1], &[2]], [&[], &[0], &[1]], [&[], &[], &[0]]];
         assert_eq!(findings, expected);
@@ -537,7 +559,7 @@ add the original for stronger evidence";
         let mut response = naming(&[&[&anna], &[&bob]]);
         response.leads = lead(LeadKind::Unconfirmed, &carl).leads;
         response.leads[0].image = Some(0);
-        let findings = response.with_findings(false).findings;
+        let findings = with_findings(&response, false).findings;
         assert_eq!(findings.iter().map(|finding| finding.leads.len()).collect_vec(), [1, 0]);
     }
 }

@@ -7,6 +7,7 @@
 
 mod http;
 pub mod node;
+mod references;
 pub mod rocks;
 mod scheduler;
 mod service;

@@ -8,6 +8,9 @@
 //! Keep a [`RecordedCopy`] of each copy in a [`CopyIndex`], such as [`MemoryIndex`]. To find out
 //! who leaked an image, open it as a [`SuspectImage`], and call [`trace()`].
 //!
+//! A trace is stronger with the original. Keep a [`Reference`] of each in an [`Archive`], and call
+//! [`trace_with_references`] instead.
+//!
 //! # Example
 //! ```
 //! use stegcluster_watermark::{
@@ -59,10 +62,12 @@
 //! | `detect` | finding the pattern |
 //! | `verify` | aligning a suspect image with a recorded one, and comparing them |
 //! | `mark` | embedding and its check |
+//! | `archive` | stored originals, and the choice among them |
 //! | `trace` | the order of the search, and naming recipients |
 
 #![warn(missing_docs)]
 
+mod archive;
 mod detect;
 mod mark;
 mod signal;
@@ -76,6 +81,9 @@ mod verify;
 mod vision;
 mod warning;
 
+pub use archive::Archive;
+pub use archive::index::{INDEX_VERSION, IndexEntry};
+pub use archive::reference::Reference;
 pub use detect::detector::Detector;
 pub use mark::copy::{CopyOptions, HostImage, MarkedCopy};
 pub use mark::embed::Embedder;
@@ -86,7 +94,7 @@ pub use trace::accuse::{CopyScore, Outcome, Scores};
 pub use trace::finding::{Findings, Geometry, LocatedImage, SearchLimit, Stray};
 pub use trace::index::{CopyIndex, ParentCopy, RecordedCopy, SimilarImage};
 pub use trace::memory_index::MemoryIndex;
-pub use trace::ranking::{CoarseFeatures, Ranking, Resemblance};
+pub use trace::references::trace_with_references;
 pub use trace::search::{Effort, Query, trace};
 pub use verify::original::Original;
 pub use verify::thumbnail::Thumbnail;

@@ -11,6 +11,7 @@ use stegcluster_imaging::{ImageError, jpeg};
 
 use crate::vision::chroma::Chroma;
 use crate::vision::plane::ImageView;
+use crate::vision::sift::Features;
 use crate::warning::WatermarkWarning;
 
 /// An image as a viewer shows it: upright, and over a contrasting background.
@@ -19,6 +20,7 @@ pub struct SuspectImage {
     /// `None` if the image is only for blind detection, or if its colours are corrupt.
     pub(crate) chroma: Option<Chroma>,
     pdq: OnceLock<DihedralHashes>,
+    features: OnceLock<Features>,
     /// The parts of the file that were left out.
     pub warnings: Vec<WatermarkWarning>,
 }
@@ -33,14 +35,14 @@ impl SuspectImage {
     pub fn from_file(source: ImageFile<'_>) -> Result<Self, ImageError> {
         let (image, chroma, mut warnings) = decode_with_chroma(source)?;
         warnings.extend(chroma.is_none().then_some(WatermarkWarning::ColoursNotCompared));
-        Ok(Self { chroma, warnings, ..Self::from_luma(shown_luma(image)) })
+        Ok(Self { chroma, warnings, ..Self::from_decoded(image) })
     }
 
     /// Like [`Self::from_file`], but faster, because it drops the colours. Only a query with
     /// originals compares them.
     pub fn without_colours(source: ImageFile<'_>) -> Result<Self, ImageError> {
         let (image, warnings) = decode_for_detection(source)?;
-        Ok(Self { warnings, ..Self::from_luma(shown_luma(image)) })
+        Ok(Self { warnings, ..Self::from_decoded(image) })
     }
 
     /// Takes the luma of a decoded, upright image, and drops its colours. For a JPEG, prefer
@@ -49,8 +51,14 @@ impl SuspectImage {
         Self::from_luma(luma(image, contrasting_background(image)))
     }
 
+    /// Like [`Self::from_image`], for a result of [`decode_with_chroma`].
+    pub(crate) fn from_decoded(image: Image) -> Self {
+        Self::from_luma(shown_luma(image))
+    }
+
     fn from_luma(luma: Image) -> Self {
-        Self { luma, chroma: None, pdq: OnceLock::new(), warnings: Vec::new() }
+        let pdq = OnceLock::new();
+        Self { luma, chroma: None, pdq, features: OnceLock::new(), warnings: Vec::new() }
     }
 
     /// Returns the perceptual hashes. The first call computes them.
@@ -61,6 +69,11 @@ impl SuspectImage {
     /// Returns the width and height in pixels.
     pub fn size(&self) -> [u32; 2] {
         [self.luma.shape.width, self.luma.shape.height]
+    }
+
+    /// Returns the keypoints. The first call finds them.
+    pub(crate) fn features(&self) -> &Features {
+        self.features.get_or_init(|| Features::of_suspect(&self.image()))
     }
 
     /// Returns the samples for the detector.

@@ -1,5 +1,9 @@
 //! A ledger in memory, and image files, for the tests of this crate.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
 use image::DynamicImage;
 use image::codecs::png::PngEncoder;
 
@@ -24,11 +28,13 @@ pub fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
 pub struct Ledger {
     embedder: Embedder,
     index: MemoryIndex,
+    references: BTreeMap<Digest, (Bytes, IndexEntry)>,
 }
 
 impl Ledger {
     pub fn new() -> Self {
-        Self { embedder: Embedder::new(&key()), index: MemoryIndex::new(&key()) }
+        let references = BTreeMap::new();
+        Self { embedder: Embedder::new(&key()), index: MemoryIndex::new(&key()), references }
     }
 
     /// Records copies of `file` without making them.
@@ -62,12 +68,47 @@ impl Ledger {
         ids.map(|id| load(&host.embed(&self.embedder, id).unwrap().file))
     }
 
+    /// Stores the reference of `file`.
+    pub fn keep_reference(&mut self, file: &[u8]) {
+        let sha256 = Digest::sha256(file);
+        let reference = Reference::new(&Original::open(file, sha256).unwrap());
+        self.references.insert(sha256, (reference.to_bytes().into(), reference.index_entry()));
+    }
+
+    /// Traces `leak` as a node does, which holds up to `layers_max` references.
+    pub fn trace_with_references(&self, leak: &[u8], layers_max: usize) -> Findings {
+        let suspect = SuspectImage::open(leak).unwrap();
+        let Ok(findings) =
+            trace_with_references(&self.index, Query::new(&suspect), self, layers_max);
+        findings
+    }
+
     pub fn trace(&self, leak: &[u8], original: Option<&[u8]>) -> Findings {
         let original = original.map(|file| Original::open(file, Digest::sha256(file)).unwrap());
         let suspect = SuspectImage::open(leak).unwrap();
-        let originals = Vec::from_iter(&original);
+        let originals = Vec::from_iter(original.map(Arc::new));
         let query = Query { originals: &originals, ..Query::new(&suspect) };
         let Ok(findings) = trace(&self.index, query);
         findings
+    }
+}
+
+impl Archive for Ledger {
+    type Error = Infallible;
+
+    fn scan(&self, visit: &mut dyn FnMut(Digest, &IndexEntry)) {
+        self.references.iter().for_each(|(id, (_, entry))| visit(*id, entry));
+    }
+
+    fn reference(&self, id: Digest) -> Option<Reference> {
+        Reference::from_bytes(&self.references.get(&id)?.0)
+    }
+
+    fn id_of(&self, original: Digest) -> Result<Digest, Infallible> {
+        Ok(original)
+    }
+
+    fn originals_of(&self, id: Digest) -> Result<Vec<Digest>, Infallible> {
+        Ok(vec![id])
     }
 }

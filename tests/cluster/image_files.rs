@@ -162,11 +162,11 @@ fn secret_in_a_marked_copy_does_not_hide_the_recipient() {
 }
 
 #[test]
-fn originals_are_checked_against_the_ledger_and_sent_in_batches() {
+fn originals_are_checked_against_the_ledger_and_need_not_fit_into_one_request() {
     let space = Workspace::new(&[]);
     let run = |args: &[&str], code, part| expect_output(&space.cluster, args, code, part);
     // Bytes after the end of a JPEG change its digest, but not its pixels. They also make a
-    // request full with two originals: a slow debug build cannot align 16 within the timeout.
+    // request full with two originals.
     let jpeg = photo(ImageFormat::Jpeg);
     for number in 7..=9 {
         let padding = vec![0; BODY_BYTES_MAX as usize / 3 + number];

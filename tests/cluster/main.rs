@@ -76,9 +76,9 @@ mod processes;
 mod proxy;
 mod queries;
 mod readiness;
-mod releases;
 #[cfg(target_os = "linux")]
-mod remembered_originals;
+mod references;
+mod releases;
 mod replication;
 mod revoke;
 mod secrets;

@@ -178,6 +178,12 @@ impl Record {
         self.mark.as_ref()?.pixel_digest
     }
 
+    /// Returns the id of the reference of a marked copy's original. That is its pixel digest, or
+    /// the file's digest if the record has none.
+    pub fn reference_id(&self) -> Option<Digest> {
+        Some(self.mark.as_ref()?.pixel_digest.unwrap_or(self.cover_sha256))
+    }
+
     /// Returns the record with its recipient and title erased. The hash chain covers this form.
     #[must_use]
     pub fn redacted(&self) -> Self {

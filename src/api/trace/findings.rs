@@ -2,12 +2,20 @@
 
 use stegcluster_types::{Digest, Remedy};
 
-use super::{DetectionMode, Finding, LeadKind, MatchKind, TraceResponse};
+use super::{DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceResponse, TracedImage};
+
+/// The originals that a trace had, from its request or as references. No result asks for these.
+#[derive(Debug, Clone, Default)]
+pub struct SearchedOriginals {
+    /// The digests of the marked files that were compared with the traced file.
+    pub files: Vec<Digest>,
+    /// True if the search has covered all originals, or those that the user suspects.
+    pub are_all: bool,
+}
 
 impl TraceResponse {
-    /// Derives `findings` and `remedy` from the other fields. `has_originals` is true if the
-    /// request had originals.
-    pub fn with_findings(self, has_originals: bool) -> Self {
+    /// Derives `findings` and `remedy` from the other fields.
+    pub fn with_findings(self, searched: &SearchedOriginals) -> Self {
         let mut findings = Vec::new();
         for record in 0..self.records.len() {
             self.add_record(record, &mut findings);
@@ -22,11 +30,11 @@ impl TraceResponse {
         }
         for finding in &mut findings {
             finding.headline = self.headline(finding);
-            if self.needs_original(finding, has_originals) {
+            if self.needs_original(finding, &searched.files) {
                 finding.remedy = Some(Remedy::AddOriginal);
             }
         }
-        let remedy = if findings.is_empty() && !self.ledger_empty && !has_originals {
+        let remedy = if findings.is_empty() && !self.ledger_empty && !searched.are_all {
             Some(Remedy::AddOriginal)
         } else {
             findings.iter().find_map(|finding| finding.remedy)
@@ -100,16 +108,21 @@ impl TraceResponse {
         self.leads[lead].record.as_ref().map(|view| view.record.cover_sha256)
     }
 
-    /// Returns true if a trace with the original could confirm a name, or settle a lead.
-    fn needs_original(&self, finding: &Finding, has_originals: bool) -> bool {
-        let has_blind_name =
-            finding.images.iter().map(|&image| &self.images[image]).any(|image| {
-                image.detection == DetectionMode::Blind && image.named().next().is_some()
-            });
-        let has_open_lead = finding.leads.iter().any(|&lead| match self.leads[lead].kind {
-            LeadKind::Unconfirmed | LeadKind::Similar | LeadKind::Forgery => true,
-            LeadKind::Unrecorded | LeadKind::Original => false,
+    /// Returns true if a trace with an original that is not among the `searched` ones could confirm
+    /// a name, or settle a lead.
+    fn needs_original(&self, finding: &Finding, searched: &[Digest]) -> bool {
+        let lacks_original = |image: &TracedImage| {
+            image.detection == DetectionMode::Blind && !searched.contains(&image.original_sha256)
+        };
+        let mut images = finding.images.iter().map(|&image| &self.images[image]);
+        let has_blind_name = images.any(|it| lacks_original(it) && it.named().next().is_some());
+        let has_open_lead = finding.leads.iter().any(|&lead| match self.leads[lead] {
+            Lead { kind: LeadKind::Unrecorded | LeadKind::Original, .. } => false,
+            Lead { image: Some(image), .. } => lacks_original(&self.images[image]),
+            Lead { image: None, .. } => {
+                self.original_of_lead(lead).is_some_and(|file| !searched.contains(&file))
+            }
         });
-        (self.matched == MatchKind::Mark && has_blind_name) || (has_open_lead && !has_originals)
+        (self.matched == MatchKind::Mark && has_blind_name) || has_open_lead
     }
 }

@@ -4,6 +4,7 @@
 mod findings;
 mod headline;
 
+pub use self::findings::SearchedOriginals;
 pub use self::headline::recipient;
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, ForgeryCheck, Remedy, Warning};
@@ -20,6 +21,18 @@ pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one tha
 
 /// The code of the warning that somebody has subtracted a copy from an image that names another.
 pub const COPY_SUBTRACTED: &str = "copy_subtracted";
+
+/// The code of the warning that another member has references which this node lacks.
+pub const REFERENCE_ELSEWHERE: &str = "reference_elsewhere";
+
+/// Response to `POST /api/references`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddReferenceResponse {
+    /// Why the node keeps no reference of the original, as a clause that begins with "it". Absent if
+    /// the node has the reference now, or needs none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+}
 
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.
@@ -86,7 +99,8 @@ pub struct TraceResponse {
     pub head: ChainHead,
     /// True if nothing matched, and the ledger has no records at all.
     pub ledger_empty: bool,
-    /// What was not searched, such as corrupt data, further frames or an unknown original.
+    /// What was not searched, such as corrupt data, further frames, an unknown original, or the
+    /// references of another member.
     pub warnings: Vec<Warning>,
 }
 
@@ -94,21 +108,6 @@ impl TraceResponse {
     /// Returns true if the file is proved to come from at least one record.
     pub fn is_traced(&self) -> bool {
         matches!(self.matched, MatchKind::Exact | MatchKind::Mark) && !self.records.is_empty()
-    }
-
-    /// Returns the digests of the recorded files that this response mentions. Those of named copies
-    /// come first, and then those of leads.
-    pub fn mentioned_images(&self) -> impl Iterator<Item = Digest> {
-        let leads = self.leads.iter().filter_map(|lead| lead.record.as_ref());
-        let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
-        recorded.chain(self.images.iter().map(|image| image.original_sha256))
-    }
-
-    /// Returns the records that are named, and those whose watermark gave a lead.
-    pub fn watermarked_copies(&self) -> impl Iterator<Item = &crate::record::Record> {
-        let leads = self.leads.iter().filter(|lead| lead.mark.is_some());
-        let views = self.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
-        views.map(|view| &view.record)
     }
 }
 

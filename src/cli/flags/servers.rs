@@ -224,8 +224,15 @@ impl ServersArgs {
     }
 }
 
+/// Returns the client of `mark` and `trace`.
+pub fn watermark_client(cluster: &Cluster) -> anyhow::Result<Client> {
+    let client = image_client(cluster.watermark_servers()?);
+    // Only the node that marks an image keeps its reference, so both commands use the same one.
+    Ok(client.preferring(|server| cluster.own_node_at(server).is_some()).session())
+}
+
 /// Returns a client of `servers` that waits as long as a node works on an image.
-pub fn watermark_client(servers: Servers) -> Client {
+pub fn image_client(servers: Servers) -> Client {
     connect(servers, IMAGE_RETRY_TIMEOUT)
         .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
         .on_exposed_upload(note_exposure)

@@ -86,7 +86,12 @@ impl Messages {
         self.0.push(Message::Warning(path.to_owned(), warning.to_owned()));
     }
 
-    fn show(self) {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Prints the messages now.
+    pub fn show(self) {
         for message in self.0 {
             match message {
                 Message::Result(text) => output::print(&text),

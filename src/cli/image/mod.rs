@@ -1,12 +1,11 @@
 //! The commands that work on images. Each has its own module. `batch` runs a command on many files,
-//! `original_list` remembers the files that were marked, and `passphrase` gets a passphrase.
+//! `original_list` reads the list of originals of version 0.7.0, and `passphrase` gets a passphrase.
 
 mod batch;
 pub mod capacity;
 pub mod embed;
 pub mod extract;
 pub mod failure;
-pub mod feature_cache;
 pub mod mark;
 pub mod original_list;
 pub mod passphrase;

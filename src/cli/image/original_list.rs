@@ -1,31 +1,29 @@
-//! The list of the files that this user has marked. `mark` adds to it, `trace` reads it, and
-//! `records forget` removes from it.
+//! The list of originals that the `mark` of versions 0.6.0 and 0.7.0 has left in the user's home.
+//! `trace` sends its files to the own node, and `records forget` removes from it.
 //!
 //! The list is one private file in the state directory. It has paths and digests, and no image.
 //! Each entry is `CLUSTER SHA256 PIXEL_DIGEST PATH`, and ends with a zero byte, which no path
 //! contains.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use itertools::Itertools as _;
-use stegcluster_api::record::{NameSearch, Occurrence, Recipient, Record};
+use stegcluster_api::record::{NameSearch, Occurrence, Recipient};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_platform::draft::PRIVATE_DIR_MODE;
 use stegcluster_types::Digest;
 
-use super::feature_cache::FeatureCache;
 use crate::files::{EscapedPath as _, ReadError, parent_dir};
 use crate::output::destination::Destination;
 
 /// The list's path in the state directory.
 const LIST_FILE: &str = "originals/list";
+/// The path of the old cache of the originals' keypoints, in the user's cache directory.
+const CACHE_DIR: &str = "originals";
 
 /// Where a file was when copies were marked from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,24 +31,12 @@ pub struct ListedOriginal {
     /// The absolute path, without symbolic links.
     pub path: PathBuf,
     pub sha256: Digest,
-    /// The SHA-256 again, if the record is too old to have a pixel digest.
+    /// The id of its reference. It is the SHA-256 again, if the record is too old to have a pixel
+    /// digest.
     pub pixel_digest: Digest,
 }
 
 impl ListedOriginal {
-    /// Returns the entry for the file at `path`, from which `copy` was made. Returns `None` for a
-    /// pipe.
-    pub fn new(path: &Path, copy: &Record) -> Option<Self> {
-        let path = path.canonicalize().ok().filter(|path| path.is_file())?;
-        let sha256 = copy.cover_sha256;
-        Some(Self { path, sha256, pixel_digest: copy.pixel_digest().unwrap_or(sha256) })
-    }
-
-    /// Returns true if `digest`, from a record, stands for the image that was marked.
-    pub fn has_digest(&self, digest: Digest) -> bool {
-        digest == self.sha256 || digest == self.pixel_digest
-    }
-
     fn parse(entry: &[u8]) -> Option<Self> {
         let fields = entry.splitn(4, |&byte| byte == b' ');
         let (_unused, sha256, pixel_digest, path) = fields.collect_tuple()?;
@@ -75,20 +61,22 @@ pub struct ForgottenPaths {
     pub similar: Vec<PathBuf>,
 }
 
-/// The list of one user. It has the newest entries first. A file that was edited and marked again
-/// has an entry for each version, so that `trace` can say what has become of the earlier one.
+/// The list of one user. It has the newest entries first.
 pub struct OriginalList {
     file: PathBuf,
+    cache: Option<PathBuf>,
 }
 
 impl OriginalList {
     /// Returns the list of the user of this process, or `None` if there is no home directory.
     pub fn of_this_user() -> Option<Self> {
-        UserDirs::of_this_process().state.as_deref().map(Self::in_dir)
+        let UserDirs { state, cache, .. } = UserDirs::of_this_process();
+        Some(Self { file: state?.join(LIST_FILE), cache: cache.map(|dir| dir.join(CACHE_DIR)) })
     }
 
-    fn in_dir(state: &Path) -> Self {
-        Self { file: state.join(LIST_FILE) }
+    /// Returns the private directory of the list.
+    pub fn dir(&self) -> &Path {
+        parent_dir(&self.file)
     }
 
     /// Returns the entries, without any that are corrupt.
@@ -102,19 +90,18 @@ impl OriginalList {
         }
     }
 
-    /// Adds the files that were `marked`, of which the last is the newest.
-    pub fn add(&self, marked: Vec<ListedOriginal>) -> Result<()> {
-        let _lock = self.lock()?;
-        let all = marked.into_iter().rev().chain(self.read()?);
-        self.write(&all.unique_by(|entry| (entry.path.clone(), entry.pixel_digest)).collect_vec())
+    /// Deletes the cache of keypoints that belonged to the list. Nothing reads it any more.
+    pub fn delete_cache(&self) -> Result<()> {
+        let Some(dir) = self.cache.as_ref().filter(|dir| dir.exists()) else { return Ok(()) };
+        fs::remove_dir_all(dir).with_context(|| format!("cannot delete {}", dir.escaped()))
     }
 
-    /// Removes each path that has `name` as whole words, by the rule for titles. `cache` keeps only
-    /// the entries of the other listed images, because the paths of its further entries are unknown.
-    pub fn forget(&self, name: &Recipient, cache: &FeatureCache) -> Result<ForgottenPaths> {
+    /// Removes each path that has `name` as whole words, by the rule for titles. Also deletes the
+    /// cache.
+    pub fn forget(&self, name: &Recipient) -> Result<ForgottenPaths> {
         let mut forgotten = ForgottenPaths::default();
+        self.delete_cache()?;
         if self.read()?.is_empty() {
-            cache.retain(&BTreeSet::new())?;
             return Ok(forgotten);
         }
         let _lock = self.lock()?;
@@ -133,23 +120,17 @@ impl OriginalList {
                 Occurrence::Absent => kept.push(entry),
             }
         }
-        // The cache comes first: after an error, a repeated erasure still finds the paths.
-        let digests = |entries: &[ListedOriginal]| -> BTreeSet<Digest> {
-            entries.iter().map(|entry| entry.pixel_digest).collect()
-        };
-        cache.retain(&(&digests(&kept) - &digests(&dropped)))?;
-        self.write(&kept)?;
+        if !dropped.is_empty() {
+            self.write(&kept)?;
+        }
         forgotten.dropped = dropped.iter().unique_by(|entry| &entry.path).count();
         Ok(forgotten)
     }
 
-    /// Creates the list's directory, and keeps other commands from changing it until the result is
-    /// dropped.
+    /// Keeps other commands from changing the list until the result is dropped.
     fn lock(&self) -> Result<File> {
-        let dir = parent_dir(&self.file);
         let lock = || {
-            DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(dir)?;
-            let lock = File::open(dir)?;
+            let lock = File::open(self.dir())?;
             lock.lock()?;
             anyhow::Ok(lock)
         };
@@ -164,69 +145,45 @@ impl OriginalList {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
-    fn entry(path: &[u8], content: &[u8]) -> ListedOriginal {
-        ListedOriginal {
-            path: OsStr::from_bytes(path).into(),
-            sha256: Digest::sha256(content),
-            pixel_digest: Digest::sha256(b"pixels"),
-        }
+    fn entry(path: &[u8]) -> ListedOriginal {
+        let [sha256, pixel_digest] = [path, b"pixels"].map(Digest::sha256);
+        ListedOriginal { path: OsStr::from_bytes(path).into(), sha256, pixel_digest }
+    }
+
+    fn list_in(dir: &Path, entries: &[ListedOriginal]) -> OriginalList {
+        let list = OriginalList { file: dir.join("list"), cache: Some(dir.join("cache")) };
+        list.write(entries).unwrap();
+        list
     }
 
     #[test]
-    fn list_is_private_and_has_each_path_once_the_newest_first() {
-        let state = tempfile::tempdir().unwrap();
-        let list = OriginalList::in_dir(state.path());
-        assert_eq!(list.read().unwrap(), []);
-        let odd = entry(b"/a b\n\xff.jpg", b"odd");
-        list.add(vec![entry(b"/slide.png", b"old"), odd.clone()]).unwrap();
-        list.add(vec![entry(b"/b.jpg", b"b"), entry(b"/slide.png", b"new")]).unwrap();
-        assert_eq!(
-            list.read().unwrap(),
-            [entry(b"/slide.png", b"new"), entry(b"/b.jpg", b"b"), odd]
-        );
-        for path in [&list.file, parent_dir(&list.file)] {
-            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{path:?}");
-        }
+    fn list_of_the_last_release_is_read() {
+        let file =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/0.7.0/originals.list");
+        let [entry] = &OriginalList { file, cache: None }.read().unwrap()[..] else { panic!() };
+        assert!(entry.path.ends_with("original.jpg") && entry.sha256 != entry.pixel_digest);
     }
 
     #[test]
     fn corrupt_entry_costs_no_other() {
         let state = tempfile::tempdir().unwrap();
-        let list = OriginalList::in_dir(state.path());
-        list.add(vec![entry(b"/a.jpg", b"a"), entry(b"/b.jpg", b"b")]).unwrap();
+        let odd = entry(b"/a b\n\xff.jpg");
+        let list = list_in(state.path(), &[entry(b"/b.jpg"), odd.clone()]);
         fs::write(&list.file, &fs::read(&list.file).unwrap()[50..]).unwrap();
-        assert_eq!(list.read().unwrap(), [entry(b"/a.jpg", b"a")]);
+        assert_eq!(list.read().unwrap(), [odd]);
     }
 
     #[test]
-    fn commands_that_run_at_once_lose_no_entry() {
+    fn forgetting_drops_the_cache_and_the_paths_with_the_name_and_reports_similar_ones() {
         let state = tempfile::tempdir().unwrap();
-        let list = &OriginalList::in_dir(state.path());
-        std::thread::scope(|scope| {
-            for name in b'a'..=b'h' {
-                scope.spawn(move || list.add(vec![entry(&[name], b"")]).unwrap());
-            }
-        });
-        assert_eq!(list.read().unwrap().len(), 8);
-    }
-
-    #[test]
-    fn forgetting_drops_the_paths_with_the_name_and_reports_similar_ones() {
-        let state = tempfile::tempdir().unwrap();
-        let list = OriginalList::in_dir(state.path());
-        let name = "Ida".parse().unwrap();
-        assert_eq!(
-            list.forget(&name, &FeatureCache::in_dir(None)).unwrap(),
-            ForgottenPaths::default()
-        );
         let paths = ["/for IDA/1.jpg", "/shoot/ida_2.jpg", "/holidays/1.jpg", "/shoot/3.jpg"];
-        list.add(paths.map(|path| entry(path.as_bytes(), b"")).into()).unwrap();
+        let list = list_in(state.path(), &paths.map(|path| entry(path.as_bytes())));
+        fs::create_dir_all(state.path().join("cache/entry")).unwrap();
         let forgotten = ForgottenPaths { dropped: 2, similar: vec![paths[2].into()] };
-        assert_eq!(list.forget(&name, &FeatureCache::in_dir(None)).unwrap(), forgotten);
+        assert_eq!(list.forget(&"Ida".parse().unwrap()).unwrap(), forgotten);
         assert_eq!(list.read().unwrap().len(), 2);
+        assert!(!state.path().join("cache").exists());
     }
 }

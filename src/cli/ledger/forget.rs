@@ -11,7 +11,6 @@ use stegcluster_api::shell_word;
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
-use crate::image::feature_cache::FeatureCache;
 use crate::image::original_list::{ForgottenPaths, OriginalList};
 use crate::output;
 
@@ -27,9 +26,9 @@ use crate::output;
 /// that its files no longer have the name. Earlier backups keep the name. Run this on the host of a
 /// member.
 ///
-/// On this machine, `mark` keeps a list of the paths of your originals, and `trace` keeps a cache
-/// for them. The command removes each path that contains the name from that list and that cache. It
-/// does not delete the images. If other people have marked images, their lists are not changed.
+/// Once all recipients of an image are erased, each node also deletes its reference of that image.
+/// If an earlier version has left a list of your originals on this machine, the command removes
+/// each path that contains the name from it. It deletes none of your files.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster records list --for anna
@@ -77,7 +76,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     }
     let erased = response.erased.as_ref().unwrap_or(&request.recipient);
     let paths = match OriginalList::of_this_user() {
-        Some(list) => list.forget(erased, &FeatureCache::of_this_user()),
+        Some(list) => list.forget(erased),
         None => Ok(ForgottenPaths::default()),
     };
     match &paths {
@@ -131,14 +130,17 @@ fn render(response: &ForgetResponse) -> String {
 }
 
 fn render_paths(paths: &ForgottenPaths) -> String {
-    let mut text = format!(
-        "dropped {} with the name from your list of originals on this machine; the lists of other \
-         senders remain\n",
-        counted(paths.dropped, "path")
-    );
+    let mut text = String::new();
+    if paths.dropped > 0 {
+        text += &format!(
+            "dropped {} with the name from your list of originals on this machine; the lists of \
+             other senders remain\n",
+            counted(paths.dropped, "path")
+        );
+    }
     if let Some(example) = paths.similar.first() {
         text += &format!(
-            "kept {} that may spell the name differently, such as {}\n",
+            "your list of originals keeps {} that may spell the name differently, such as {}\n",
             counted(paths.similar.len(), "path"),
             example.escaped()
         );

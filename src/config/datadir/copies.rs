@@ -13,7 +13,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::draft::{parent_dir, sync_dir};
 
 use super::error::{DataDirError, io_error};
-use super::names::{DURABLE_SEQ_FILE, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND};
+use super::names::{DURABLE_SEQ_FILE, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, REFERENCES_DIR};
 use super::{files, quarantine};
 
 /// The file that lists the absolute paths of the copies, one per line.
@@ -164,13 +164,15 @@ pub fn copy(data_dir: &Path, to: &Path) -> io::Result<()> {
     finish().inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
 }
 
-/// Copies recursively. Skips `root`, the top of the copy, which may be inside `from`.
+/// Copies recursively. Skips `root`, the top of the copy, which may be inside `from`. Also skips the
+/// references, which are large, and which neither a recovery nor an upgrade changes.
 fn copy_entries(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
         let source = from.join(&name);
         let target = to.join(&name);
-        if source == root || [LOCK_FILE, LOST_AND_FOUND, COPIES_FILE].iter().any(|it| name == *it) {
+        let left_out = [LOCK_FILE, LOST_AND_FOUND, COPIES_FILE, REFERENCES_DIR];
+        if source == root || left_out.iter().any(|it| name == *it) {
             continue;
         }
         if source.is_dir() {

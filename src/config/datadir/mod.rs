@@ -12,6 +12,7 @@
 //! | `settings.copy.json` | the same, in case that file is corrupt or lost |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
+//! | `references/` | what traces need of the originals that this node has marked |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
 //! | `copies.txt` | the paths of the copies that `recover` or an upgrade made |

@@ -14,6 +14,8 @@ pub const SETTINGS_FILE: &str = "settings.json";
 pub const SETTINGS_COPY_FILE: &str = "settings.copy.json";
 /// The database's subdirectory.
 pub const STORE_DIR: &str = "store";
+/// The subdirectory with the references of the marked images.
+pub const REFERENCES_DIR: &str = "references";
 /// The file that stores the last durable sequence number.
 pub const DURABLE_SEQ_FILE: &str = "store.seq";
 /// The file that marks the directory as corrupt.

@@ -54,11 +54,11 @@ use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::percent_encode;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
-use stegcluster_api::trace::TraceResponse;
+use stegcluster_api::trace::{AddReferenceResponse, TraceResponse};
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
-use stegcluster_types::{Background, CopyFormat, Metadata, Method};
+use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Method};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
 
@@ -128,6 +128,8 @@ pub struct Client {
     stop: StopSignal,
     states: Arc<Mutex<Vec<ServerState>>>,
     routing: Routing,
+    /// See [`Client::preferring`].
+    preferred: Option<usize>,
     /// See [`Client::on_slow_request`].
     on_slow: Option<SlowRequestHook>,
     /// See [`Client::on_exposed_upload`].
@@ -180,6 +182,7 @@ impl Client {
             stop,
             states,
             routing: Routing::Balanced(Arc::default()),
+            preferred: None,
             on_slow: None,
             on_exposed: None,
             outage: Arc::default(),
@@ -193,7 +196,14 @@ impl Client {
     /// until it fails. That node has the image in its cache, and its stale reads agree with each
     /// other.
     pub fn session(&self) -> Self {
-        Self { routing: Routing::Session(Arc::default()), ..self.clone() }
+        Self { routing: Routing::Session(Arc::new(Mutex::new(self.preferred))), ..self.clone() }
+    }
+
+    /// Makes each later [session](Self::session) begin with the first server that `is_preferred`,
+    /// however busy it is.
+    pub fn preferring(self, is_preferred: impl Fn(&Server) -> bool) -> Self {
+        let preferred = self.servers.iter().position(is_preferred);
+        Self { preferred, ..self }
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].
@@ -267,17 +277,43 @@ impl Client {
         self.send(&request.header("accept", "application/json"), RawResponse::json)
     }
 
-    /// Searches for the recipients of an image. `originals` are the files that it may show.
+    /// Searches for the recipients of an image. `originals` are files that it may show. With
+    /// `is_blind`, the node uses none of its references.
     pub fn trace(
         &self,
         image: &[u8],
         originals: &[Vec<u8>],
+        is_blind: bool,
         consistency: Consistency,
     ) -> RetryResult<TraceResponse> {
-        let path = format!("/api/v1/trace?consistency={consistency}");
+        let blind = if is_blind { "&blind=true" } else { "" };
+        let path = format!("/api/v1/trace?consistency={consistency}{blind}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
         self.send(&form.post(&path), RawResponse::json)
+    }
+
+    /// Returns those of up to `REFERENCE_IDS_MAX` `ids` whose reference the node lacks, and needs.
+    pub fn missing_references(
+        &self,
+        ids: &[Digest],
+        consistency: Consistency,
+    ) -> RetryResult<Vec<Digest>> {
+        let path = format!("/api/references/missing?consistency={consistency}");
+        self.send(
+            &RawRequest::post(path, "application/json", bodies::json(&ids)),
+            RawResponse::json,
+        )
+    }
+
+    /// Sends an original, so that the node keeps its reference.
+    pub fn add_reference(
+        &self,
+        original: &[u8],
+        consistency: Consistency,
+    ) -> RetryResult<AddReferenceResponse> {
+        let path = format!("/api/references?consistency={consistency}");
+        self.send(&MultipartForm::new().file("file", original).post(&path), RawResponse::json)
     }
 
     /// Stores a record without an image: the smallest possible write.

@@ -70,6 +70,8 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
         (Some("api"), Some("capacity" | "trace" | "report" | "recipients" | "pixel-digest")) => {
             Some(Role::Read)
         }
+        // Whoever may trace with an original may also send it beforehand.
+        (Some("api"), Some("references")) => Some(Role::Read),
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
         // An invited machine has no token. The route serves only while an invitation is open.
         (Some("cluster"), Some("program")) => None,

@@ -222,9 +222,10 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             | WatermarkError::TransparentJpeg
             | WatermarkError::SeveralFrames,
         ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
-        ServiceError::UnknownOriginal { .. } | ServiceError::UnreadableOriginal { .. } => {
-            (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal)
-        }
+        ServiceError::UnknownOriginal { .. }
+        | ServiceError::UnreadableOriginal { .. }
+        | ServiceError::NeverMarked
+        | ServiceError::MarkedCopy => (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal),
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(SubmitError::NotReady | SubmitError::Stopped)

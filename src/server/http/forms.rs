@@ -102,14 +102,14 @@ pub struct MarkForm {
 pub struct TraceForm {
     /// The image.
     file: Binary,
-    /// The file from which the copies were made, even with new keywords. It makes the search much
-    /// more sensitive. Repeat the field for several candidates. An unknown one gets a warning.
+    /// The file from which the copies were made, even with new keywords. It is needed only if the
+    /// node lacks its reference. Repeat the field for several candidates. An unknown one gets a warning.
     #[schema(max_items = 16)]
     original: Option<Vec<Binary>>,
 }
 
 #[derive(ToSchema)]
-pub struct PixelDigestForm {
+pub struct ImageForm {
     /// An image in any format that `mark` reads.
     file: Binary,
 }

@@ -1,10 +1,13 @@
 //! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
 //! images.
 
+use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::codec::{EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView};
+use stegcluster_api::codec::{
+    Consistency, EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView,
+};
 use stegcluster_api::file_name::SafeName;
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
@@ -25,12 +28,10 @@ use super::disposition::attachment;
 use super::error::HttpError;
 use super::filters::{self, WriteOptions};
 use super::forms::{
-    self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, PixelDigestForm,
-    TraceForm,
+    self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, ImageForm, MarkForm, TraceForm,
 };
 use super::multipart::Fields;
 use super::negotiation::{Representation, negotiate, vary};
-use super::records::ReadQuery;
 use super::reply::Response;
 use super::{HttpResult, reply};
 use crate::scheduler::Requester;
@@ -366,13 +367,35 @@ pub async fn mark(
     Ok(vary(response))
 }
 
+/// The query of a trace.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct TraceQuery {
+    #[serde(default)]
+    #[param(default = Consistency::default)]
+    consistency: Consistency,
+    /// True to use none of the node's references. That is faster, but misses small or heavily
+    /// edited leaks, and skips the check for forgeries.
+    #[serde(default)]
+    #[param(default = false)]
+    blind: bool,
+}
+
+impl TraceQuery {
+    fn request(self, image: Bytes, originals: Vec<Bytes>) -> TraceRequest {
+        TraceRequest { image, originals, is_blind: self.blind, consistency: self.consistency }
+    }
+}
+
 /// Finds the recipients of an image.
 ///
 /// Locates recorded images in the file, and scores all their copies. `records` holds exactly those
 /// who are named. `leads` holds what is not proved, with the next step. A watermark survives
 /// scaling, cropping, rotation, recompression and screenshots.
 ///
-/// Add the original to trace a small, photographed or attacked leak:
+/// The node uses its references of the images that it has marked. If it lacks one, as after a
+/// restore, add the original. The node then keeps its reference:
 /// `curl --noproxy '*' --oauth2-bearer $TOKEN -F file=@leaked.png -F original=@photo.jpg
 /// 127.0.0.1:8081/api/v1/trace`.
 /// The node responds with 422 `unknown_original` if no copy was marked from any of the originals.
@@ -382,14 +405,14 @@ pub async fn mark(
 /// The search is linearizable by default. With `consistency=stale` it reads only this node's
 /// records, and also works in solo mode.
 #[utoipa::path(
-    post, path = "/api/v1/trace", tag = "Images", params(ReadQuery),
+    post, path = "/api/v1/trace", tag = "Images", params(TraceQuery),
     request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The verdict, with its evidence.", body = TraceResponse),
         (status = 422),
     ),
 )]
-pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
+pub async fn trace(service: Service, query: TraceQuery, upload: Upload) -> HttpResult {
     let (image, originals) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
         let mut fields = filters::read_form(service.clone(), upload, known).await?;
@@ -397,29 +420,27 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
     } else {
         (upload.read(&service, BODY_BYTES_MAX).await?, Vec::new())
     };
-    let request = TraceRequest { image, originals, consistency: query.consistency };
-    Ok(reply::ok(&service.trace(request).await?))
+    Ok(reply::ok(&service.trace(query.request(image, originals)).await?))
 }
 
 /// Traces an image, and returns the evidence as a self-contained web page.
 ///
 /// The page is that of `stegcluster trace --report`. It has the recipients' names, and a small
-/// version of each original that was used.
+/// version of each original in the request that the image shows. It never shows a reference.
 #[utoipa::path(
-    post, path = "/api/v1/report", tag = "Images", params(ReadQuery),
+    post, path = "/api/v1/report", tag = "Images", params(TraceQuery),
     request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The report.", content((String = "text/html"))),
         (status = 422),
     ),
 )]
-pub async fn report(service: Service, query: ReadQuery, mut fields: Fields) -> HttpResult {
+pub async fn report(service: Service, query: TraceQuery, mut fields: Fields) -> HttpResult {
     let name = fields.file_name("file").and_then(|name| Title::from_file_name(&name));
     let name = name.map_or_else(|| "an image".to_owned(), String::from);
     let image = fields.required("file")?;
     let originals = fields.files("original")?;
-    let request = TraceRequest { image, originals, consistency: query.consistency };
-    let (page, memory) = service.report(request, name).await?;
+    let (page, memory) = service.report(query.request(image, originals), name).await?;
     let page = reply::with_guard(page.into(), memory);
     let mut response = reply::bytes(StatusCode::OK, "text/html; charset=utf-8", page);
     // The page has text from the client, so browsers must not show it under our origin.
@@ -430,7 +451,7 @@ pub async fn report(service: Service, query: ReadQuery, mut fields: Fields) -> H
 /// Returns the `pixel_digest` that the copies of an image have in their records.
 #[utoipa::path(
     post, path = "/api/pixel-digest", tag = "Internal",
-    request_body(content = inline(PixelDigestForm), content_type = "multipart/form-data"),
+    request_body(content = inline(ImageForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The digest.", body = Digest)),
 )]
 pub async fn pixel_digest(service: Service, mut fields: Fields) -> HttpResult {

@@ -26,6 +26,7 @@ mod origin;
 mod program;
 mod recipients;
 mod records;
+mod references;
 mod reply;
 mod request_id;
 mod routes;

@@ -20,7 +20,7 @@ use super::error::{CHALLENGE, HttpError};
 use super::forms::Binary;
 use super::{
     HttpResult, admin, auth, cluster, events, images, keys, origin, program, recipients, records,
-    test_runs,
+    references, test_runs,
 };
 use crate::service::Service;
 
@@ -49,7 +49,8 @@ use crate::service::Service;
     ),
     paths(
         images::embed, images::extract, images::mark, images::trace, images::report,
-        recipients::recipients, images::pixel_digest, images::default_capacity,
+        recipients::recipients, images::pixel_digest, references::add_reference,
+        references::missing_references, images::default_capacity,
         images::capacity, images::compare, images::commit, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::history, cluster::failover, program::program,

@@ -14,7 +14,7 @@ use super::filters::{
     stream_permit, unpaused_service, upload, write_options,
 };
 use super::forms::{
-    CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, PixelDigestForm, RecipientsForm,
+    CapacityForm, CompareForm, EmbedForm, ExtractForm, ImageForm, MarkForm, RecipientsForm,
     TraceForm,
 };
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
@@ -23,7 +23,7 @@ use super::reply::Response;
 use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
     ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
-    program, records,
+    program, records, references,
 };
 
 /// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
@@ -54,7 +54,10 @@ fn api_routes() -> Vec<Route> {
     let trace = post().and(query()).and(upload()).then(trace);
     let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
     let recipients = post().and(form::<RecipientsForm>()).then(recipients);
-    let pixel_digest = post().and(form::<PixelDigestForm>()).then(images::pixel_digest);
+    let pixel_digest = post().and(form::<ImageForm>()).then(images::pixel_digest);
+    let add_reference =
+        post().and(query()).and(form::<ImageForm>()).then(references::add_reference);
+    let missing = post().and(query()).and(json()).then(references::missing_references);
     let compare = post().and(form::<CompareForm>()).then(compare);
     let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
@@ -71,6 +74,8 @@ fn api_routes() -> Vec<Route> {
         route("api_recipients", path!("api" / "recipients").and(recipients)),
         route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
         route("api_pixel_digest", path!("api" / "pixel-digest").and(pixel_digest)),
+        route("api_references", path!("api" / "references").and(add_reference)),
+        route("api_references", path!("api" / "references" / "missing").and(missing)),
         route("api_compare", path!("api" / "compare").and(compare)),
         route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
         route(

@@ -69,6 +69,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
+use crate::references::ReferenceStore;
 use crate::rocks::RocksStore;
 use crate::scheduler::{Scheduler, SchedulerLimits};
 use crate::service::admin::AdminHandle;
@@ -318,6 +319,7 @@ struct Node {
     raft_listener: Option<TcpListener>,
     client_port: ReservedPort,
     scheduler: Arc<Scheduler>,
+    references: ReferenceStore,
     cover: Bytes,
     access: AccessControl,
     credentials: NodeCredentials,
@@ -398,6 +400,7 @@ impl Node {
             raft_listener,
             client_port,
             scheduler,
+            references: ReferenceStore::new(&config.data_dir, limits::REFERENCE_RESERVE_BYTES),
             cover,
             access,
             credentials,
@@ -431,7 +434,7 @@ impl Node {
         replica.rt.spawn_until_stop("status", publisher.clone().publish());
 
         let executor = admin::AdminExecutor::new(replica.clone(), pause.clone(), restart.clone());
-        executor.scrubber.start(&mut routes);
+        executor.scrubber.start(&mut routes, self.references.clone());
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
@@ -497,6 +500,7 @@ impl Node {
             scheduler: self.scheduler,
             default_cover: self.cover,
             covers: CoverCache::new(config.settings.cover_cache_mib << 20),
+            references: config.settings.references.then_some(self.references),
             metrics: self.replica.metrics,
             stats,
             status,

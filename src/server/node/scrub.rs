@@ -3,7 +3,7 @@
 //! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
 //! files. So each node that applies an erasure purges its log and compacts its store. A node that
 //! was down, or that crashed meanwhile, does this when it is back. A node with too little free
-//! space waits until it has enough.
+//! space waits until it has enough. It also removes the references that no recipient needs any more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,6 +14,7 @@ use itertools::Itertools as _;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::limits::{DISK_LOW_BYTES, SCRUB_TIMEOUT};
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
@@ -21,17 +22,23 @@ use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
-use stegcluster_config::datadir::{free_bytes, old_copies, set_aside_dirs};
+use stegcluster_config::datadir::{REFERENCES_DIR, free_bytes, old_copies, set_aside_dirs};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::clock;
 use tokio::sync::Notify;
 
+use crate::references::ReferenceStore;
 use crate::service::admin::AdminError;
+use crate::service::references::{RemovalError, remove_erased};
 
 const ROUTE: &str = "/node/scrub";
 /// Stores the number of erasures that this node's files no longer contain.
 const SCRUBBED_KEY: &[u8] = b"node/scrubbed";
 const SCRUBBED: &str = "the number of scrubbed erasures";
+/// Stores the number of erasures for which this node has removed references. It lags behind the
+/// number above if a version without references has scrubbed the files.
+const SWEPT_KEY: &[u8] = b"node/references-swept";
+const SWEPT: &str = "the number of erasures whose references are removed";
 const SPACE_WARNING: &str = "space for an erasure";
 /// How often a node looks for new erasures.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,7 +94,7 @@ impl Scrubber {
     }
 
     /// Adds the peer route, and starts the background task.
-    pub fn start(&self, routes: &mut Routes) {
+    pub fn start(&self, routes: &mut Routes, references: ReferenceStore) {
         let this = self.clone();
         routes.json(ROUTE, Access::Members, move |_, index: u64| {
             let this = this.clone();
@@ -98,14 +105,44 @@ impl Scrubber {
             loop {
                 let _ = tokio::time::timeout(CHECK_INTERVAL, this.wake.notified()).await;
                 let Some(consensus) = this.replica.consensus.get() else { continue };
-                if let Err(cause) = this.scrub_if_needed(consensus).await {
+                if let Err(cause) = this.scrub_if_needed(consensus, &references).await {
                     tracing::warn!(%cause, "cannot remove erased names from the disk yet");
                 }
             }
         });
     }
 
-    async fn scrub_if_needed(&self, consensus: &Consensus) -> Result<(), StoreError> {
+    /// Removes the references of the erasures that were applied since the last call.
+    async fn remove_references(&self, references: &ReferenceStore) -> Result<(), RemovalError> {
+        let store = self.replica.store();
+        let references = references.clone();
+        let sweep = move || {
+            let erasures = LedgerState::load(&*store)?.erasures;
+            if load(&*store, Column::Meta, SWEPT_KEY, SWEPT)?.unwrap_or(0_u64) != erasures {
+                remove_erased(&references, &Ledger::new(Arc::clone(&store)))?;
+                let mut batch = Batch::default();
+                batch.put_json(Column::Meta, SWEPT_KEY, SWEPT, &erasures)?;
+                store.write(batch, WriteDurability::Buffered)?;
+            }
+            Ok(())
+        };
+        let result = self.replica.rt.blocking(sweep).await;
+        if let Err(RemovalError::Disk(cause)) = &result {
+            *self.obstacle.lock() = Some(format!(
+                "cannot delete references ({cause}); let the node's user write to the directory \
+                 {REFERENCES_DIR} in its data directory"
+            ));
+        }
+        result
+    }
+
+    async fn scrub_if_needed(
+        &self,
+        consensus: &Consensus,
+        references: &ReferenceStore,
+    ) -> Result<(), RemovalError> {
+        // This frees space, so it comes first.
+        self.remove_references(references).await?;
         let rt = &self.replica.rt;
         let store = self.replica.store();
         let read = move || {
@@ -121,6 +158,8 @@ impl Scrubber {
         }
         // If Raft has stopped, the node reports the cause and exits.
         let Ok(index) = consensus.purge_log().await else { return Ok(()) };
+        // That index may include an erasure that was applied meanwhile.
+        self.remove_references(references).await?;
         let store = self.replica.store();
         let compact = move || {
             let is_clean = store.compact()?;

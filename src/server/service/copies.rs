@@ -93,6 +93,11 @@ impl LedgerCopies {
         Ok(records.iter().filter(|it| it.cover_sha256 == sha256).find_map(Record::pixel_digest))
     }
 
+    /// Returns the position of a copy of each marked image that has detail, the oldest first.
+    pub fn marked_images(&self) -> Vec<u64> {
+        self.similar(&|_| Some(0)).into_iter().map(|image| image.position).collect()
+    }
+
     /// Returns true if the ledger has at least one copy.
     pub fn has_copies(&self) -> bool {
         self.images.watermark_ids().next().is_some()

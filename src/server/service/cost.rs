@@ -146,6 +146,15 @@ pub fn trace(image: &ImageInfo, originals: &[ImageInfo]) -> u64 {
     searching.max(reducing.unwrap_or(0)) + backgrounds * ORIGINAL_BYTES
 }
 
+/// Returns how many layers of references a trace of this `cost` may hold, on a node with `job_bytes`
+/// for all jobs. Also returns the trace's cost with them.
+pub fn with_references(cost: u64, job_bytes: u64) -> (usize, u64) {
+    const LAYERS_MAX: u64 = 16;
+    // Leave some memory to small jobs.
+    let layers = (job_bytes.saturating_sub(cost) * 3 / 4 / ORIGINAL_BYTES).min(LAYERS_MAX);
+    (layers as usize, cost + layers * ORIGINAL_BYTES)
+}
+
 /// A report decodes its `images` one by one, and keeps a preview of each.
 pub fn report(images: &[ImageInfo]) -> u64 {
     let previewing = images.iter().map(|image| with_image(image, bytes_per_pixel::PREVIEW)).max();

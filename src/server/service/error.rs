@@ -94,6 +94,11 @@ pub enum ServiceError {
     /// The ledger knows none of a trace's originals. `sha256` is that of the first.
     #[error("no copy was marked from this original (SHA-256 {sha256}); {ORIGINAL_ADVICE}")]
     UnknownOriginal { sha256: Digest },
+    /// The file of a new reference is not an original, for one of these two reasons.
+    #[error("no copy was marked from exactly these pixels; {ORIGINAL_ADVICE}")]
+    NeverMarked,
+    #[error("a marked copy is not an original; use the file that it was made from")]
+    MarkedCopy,
     #[error("an original cannot be used: {cause}")]
     UnreadableOriginal { cause: String },
     #[error("there is no record {id}")]

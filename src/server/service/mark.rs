@@ -19,12 +19,12 @@ use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
-use stegcluster_watermark::{
-    CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
-};
+use stegcluster_watermark::{CopyOptions, Embedder, HostImage, MarkedCopy, WatermarkError};
 
+use super::analysis::{Analysis, AnalysisJob, Ancestry};
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
+use super::references::no_reference;
 use super::upload::InspectedImage;
 use super::{ResponseForm, Result, Service, ServiceError, cost};
 use crate::scheduler::{Reservation, SchedulerError};
@@ -80,13 +80,6 @@ struct WatermarkOutput {
     memory: Reservation,
 }
 
-/// The copies that an upload already contains.
-enum Ancestry {
-    Known(Vec<Parent>),
-    /// The search needs more memory than this node has.
-    NotSearched(ServiceError),
-}
-
 /// What a codec thread needs to make one copy.
 struct CopyJob {
     input: WatermarkInput,
@@ -114,7 +107,10 @@ impl Service {
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, response_form };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
-        let (ancestry, output) = self.find_parents_and_copy(&input, key, &index).await?;
+        let ledger = index.ledger.clone();
+        let job = self.analysis_job(&input.upload, pixel_digest, &index).await?;
+        let (Analysis { ancestry, reference }, output) =
+            self.analyse_and_copy(&input, key, job).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let record = Record {
             method: Method::Mark,
@@ -135,10 +131,17 @@ impl Service {
             drop((copy, memory));
             WatermarkOutput { copy, memory, .. } = self.repeat_copy(&receipt.record, input).await?;
         }
+        let kept = match reference {
+            Ok(Some(reference)) => {
+                self.keep_reference(receipt.record.clone(), reference, ledger).await?
+            }
+            unneeded_or_refused => unneeded_or_refused.map(drop),
+        };
         let MarkedCopy { file, robustness, checks, warnings } = copy;
         let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
         let mut warnings: Vec<Warning> =
             parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
+        warnings.extend(kept.err().as_ref().map(no_reference));
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
         if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
             warnings.push(Warning::new("only_ledger", ONLY_LEDGER));
@@ -146,80 +149,85 @@ impl Service {
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 
-    /// Finds the copies that the upload already contains, and makes the new copy.
-    async fn find_parents_and_copy(
+    /// Returns what must be found out about the image of `upload`.
+    async fn analysis_job(
+        &self,
+        upload: &InspectedImage,
+        pixel_digest: Digest,
+        index: &Arc<LedgerCopies>,
+    ) -> Result<AnalysisJob> {
+        let sha256 = upload.sha256;
+        let copies = Arc::clone(index);
+        Ok(AnalysisJob {
+            index: Arc::clone(index),
+            sha256,
+            recorded_parents: self.blocking(move || copies.recorded_parents(sha256)).await?,
+            wants_reference: self.wants_reference(pixel_digest).await,
+        })
+    }
+
+    /// Analyses the upload as far as `job` needs it, and makes the new copy.
+    async fn analyse_and_copy(
         &self,
         input: &WatermarkInput,
         key: WatermarkKey,
-        index: &Arc<LedgerCopies>,
-    ) -> Result<(Ancestry, WatermarkOutput)> {
-        let sha256 = input.upload.sha256;
-        let copies = Arc::clone(index);
-        if let Some(parents) = self.blocking(move || copies.recorded_parents(sha256)).await? {
-            return Ok((Ancestry::Known(parents), self.make_copy(input, &key).await?));
+        job: AnalysisJob,
+    ) -> Result<(Analysis, WatermarkOutput)> {
+        if let Some(analysis) = job.without_image() {
+            return Ok((analysis, self.make_copy(input, &key).await?));
         }
-        // Of a JPEG, the search reads only the luma, and the copy needs all coefficients.
+        // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients.
         let can_share_decoding =
             !input.upload.file.info().is_jpeg && !self.is_host_cached(input, &key);
         if can_share_decoding {
-            match self.search_and_copy(input, &key, index).await {
+            match self.decode_once(input, &key, job.clone()).await {
                 // Two separate jobs need less memory.
                 Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {}
                 result => return result,
             }
         }
-        let ancestry = self.search_parents(&input.upload, index).await?;
-        Ok((ancestry, self.make_copy(input, &key).await?))
+        let analysis = self.analyse(&input.upload, job).await?;
+        Ok((analysis, self.make_copy(input, &key).await?))
     }
 
-    /// Does [`Self::search_parents`] and [`Self::make_copy`] in one job, which decodes the upload
-    /// only once.
-    async fn search_and_copy(
+    /// Does [`Self::analyse`] and [`Self::make_copy`] in one job, which decodes the upload only
+    /// once.
+    async fn decode_once(
         &self,
         input: &WatermarkInput,
         key: &WatermarkKey,
-        index: &Arc<LedgerCopies>,
-    ) -> Result<(Ancestry, WatermarkOutput)> {
+        analysis_job: AnalysisJob,
+    ) -> Result<(Analysis, WatermarkOutput)> {
         let info = input.upload.file.info();
         let copy_cost = input.cost();
-        // The decoded image stays in memory during the search.
+        // The decoded image stays in memory during the analysis.
         let cost = copy_cost.max(info.raster_bytes + cost::trace(info, &[]));
         let upload = Arc::clone(&input.upload);
         let options = input.copy_options();
-        let index = Arc::clone(index);
         let copy_job = self.copy_job(input, key);
         let job = move |mut memory: Reservation| {
             let decoded = upload.file.decode_upright()?;
-            let suspect = SuspectImage::from_image(decoded.image());
-            let parents = index.parents_in(&suspect, upload.sha256)?;
-            drop(suspect);
+            let analysis = analysis_job.run_on_image(decoded.image())?;
             let source = decoded.open()?;
             memory.shrink(copy_cost);
             let load = |embedder: &Embedder| HostImage::from_file(source, options, embedder);
-            Ok((Ancestry::Known(parents), copy_job.run(load, memory)?))
+            Ok((analysis, copy_job.run(load, memory)?))
         };
         let result = self.run_job(cost, job).await;
         self.update_cache_metrics();
         result?
     }
 
-    /// Searches the upload for copies on a codec thread.
-    async fn search_parents(
-        &self,
-        upload: &Arc<InspectedImage>,
-        index: &Arc<LedgerCopies>,
-    ) -> Result<Ancestry> {
+    /// Runs `job` on a codec thread.
+    async fn analyse(&self, upload: &Arc<InspectedImage>, job: AnalysisJob) -> Result<Analysis> {
         let cost = cost::trace(upload.file.info(), &[]);
         let upload = Arc::clone(upload);
-        let index = Arc::clone(index);
-        let search = move |_: Reservation| {
-            index.parents_in(&SuspectImage::without_colours(upload.file.open()?)?, upload.sha256)
-        };
-        match self.run_job(cost, search).await {
+        let running = job.clone();
+        match self.run_job(cost, move |_| running.run_on_file(upload.file.open()?)).await {
             Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {
-                Ok(Ancestry::NotSearched(error))
+                Ok(job.without_memory(error))
             }
-            result => Ok(Ancestry::Known(result??)),
+            result => result?,
         }
     }
 
@@ -483,11 +491,8 @@ mod tests {
         let fixture = TestService::new();
         let trace = async |copy: &MarkResult, original: Bytes| {
             let consistency = Consistency::Linearizable;
-            let request = TraceRequest {
-                image: rated(&copy.file, 0),
-                originals: vec![original],
-                consistency,
-            };
+            let (image, originals) = (rated(&copy.file, 0), vec![original]);
+            let request = TraceRequest { image, originals, is_blind: false, consistency };
             fixture.service.trace(request).await
         };
         let photo = stegcluster_stego::default_cover();
@@ -571,7 +576,12 @@ mod tests {
 
         let trace = async |image: &Bytes| {
             let consistency = Consistency::Linearizable;
-            let request = TraceRequest { image: image.clone(), originals: Vec::new(), consistency };
+            let request = TraceRequest {
+                image: image.clone(),
+                originals: Vec::new(),
+                is_blind: false,
+                consistency,
+            };
             fixture.service.trace(request).await.unwrap()
         };
         assert_eq!(trace(&legal.file).await.matched, MatchKind::Exact);

@@ -5,6 +5,7 @@
 //! go through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
+mod analysis;
 mod backup;
 mod codecs;
 mod copies;
@@ -18,9 +19,12 @@ pub mod failover;
 mod keys;
 mod listing;
 mod mark;
+mod missing_references;
+mod originals;
 mod program;
 mod recipients;
 mod records;
+pub mod references;
 mod seed;
 mod stats;
 mod status;
@@ -70,6 +74,7 @@ use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::codecs::WatermarkCodecs;
 use self::visitor_quota::VisitorQuota;
+use crate::references::ReferenceStore;
 use crate::scheduler::{Requester, Reservation, Scheduler, SchedulerError};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
@@ -94,6 +99,8 @@ pub struct ServiceDeps {
     pub default_cover: Bytes,
     /// The cover cache, which embeds and watermarks share.
     pub covers: CoverCache,
+    /// `None` if the references are turned off.
+    pub references: Option<ReferenceStore>,
     pub metrics: Arc<Metrics>,
     /// Request rate and latency. Written by `http`, and read by `node` for the status.
     pub stats: RequestStats,

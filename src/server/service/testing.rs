@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
+use crate::references::ReferenceStore;
 use crate::scheduler::{Scheduler, SchedulerLimits};
 
 /// How long the status of a [`TestService`] is current.
@@ -121,6 +122,7 @@ pub(crate) struct TestService {
     /// Keeps the admin channel open.
     _operations: mpsc::Receiver<AdminJob>,
     pub(crate) rt: ClientRt,
+    _data_dir: tempfile::TempDir,
 }
 
 impl TestService {
@@ -139,6 +141,7 @@ impl TestService {
             ..ClusterStatus::default()
         }));
         let (admin, operations) = AdminHandle::channel(4);
+        let data_dir = tempfile::tempdir().unwrap();
         let service = Service::new(ServiceDeps {
             rt: rt.clone(),
             node: node.clone(),
@@ -147,6 +150,7 @@ impl TestService {
             scheduler: scheduler(&rt, &metrics),
             default_cover: default_cover(),
             covers: CoverCache::new(64 * 1024 * 1024),
+            references: Some(ReferenceStore::new(data_dir.path(), 0)),
             metrics,
             stats: RequestStats::default(),
             status: status_rx,
@@ -162,7 +166,7 @@ impl TestService {
             secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
             has_tls: false,
         });
-        Self { service, ledger, status, _operations: operations, rt }
+        Self { service, ledger, status, _operations: operations, rt, _data_dir: data_dir }
     }
 
     /// Publishes a status with this leader. `None` means no quorum.

@@ -43,7 +43,12 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
 }
 
 fn blind(image: Bytes) -> super::TraceRequest {
-    super::TraceRequest { image, originals: Vec::new(), consistency: Consistency::Linearizable }
+    super::TraceRequest {
+        image,
+        originals: Vec::new(),
+        is_blind: true,
+        consistency: Consistency::Linearizable,
+    }
 }
 
 #[tokio::test]

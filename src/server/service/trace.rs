@@ -1,20 +1,23 @@
 //! Traces a file to the copies from which it was made.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{ChainHead, WatermarkId};
-use stegcluster_api::trace::TraceResponse;
+use stegcluster_api::trace::{SearchedOriginals, TraceResponse};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
 use stegcluster_report::Report;
 use stegcluster_types::{Digest, Warning};
-use stegcluster_watermark::{CopyIndex as _, Effort, Original, Query, SuspectImage};
+use stegcluster_watermark::{
+    CopyIndex as _, Effort, Query, Reference, SuspectImage, trace_with_references,
+};
 
 use super::copies::LedgerCopies;
+use super::missing_references::MissingReferences;
+use super::originals::{KnownOriginal, OfferedFile};
+use super::references::{NodeArchive, no_reference};
 use super::trace_response::{
     ExactMatch, Origin, describe, mention_unread_nodes, response, with_exact_record,
 };
@@ -28,43 +31,9 @@ pub struct TraceRequest {
     pub image: Bytes,
     /// Files from which copies may have been made.
     pub originals: Vec<Bytes>,
+    /// True if the trace must use none of this node's references.
+    pub is_blind: bool,
     pub consistency: Consistency,
-}
-
-/// A file that a request offers as an original.
-struct OfferedFile {
-    upload: Arc<InspectedImage>,
-    pixel_digest: Digest,
-}
-
-/// An upload from whose pixels copies were marked.
-#[derive(Clone)]
-struct KnownOriginal {
-    upload: Arc<InspectedImage>,
-    /// The SHA-256 that the file had then.
-    marked_as: Digest,
-    /// The pixel digest in the records of that file, unless it is the upload's.
-    other_pixel_digest: Option<Digest>,
-}
-
-impl KnownOriginal {
-    fn open(&self) -> Result<Original, ImageError> {
-        let mut file = self.upload.file.open()?;
-        if let Some(recorded) = self.other_pixel_digest {
-            file = file.oriented_as(recorded);
-        }
-        Original::from_file(file, self.marked_as)
-    }
-
-    /// Includes the upload's own digest, so that no file can take the place of another in the
-    /// cache.
-    fn cache_key(&self) -> Digest {
-        if self.upload.sha256 == self.marked_as && self.other_pixel_digest.is_none() {
-            self.marked_as
-        } else {
-            Digest::sha256_parts([self.upload.sha256.0, self.marked_as.0])
-        }
-    }
 }
 
 /// What a search needs besides the originals.
@@ -73,7 +42,11 @@ struct SearchInput {
     /// The watermark of the record of this file.
     exact: Option<WatermarkId>,
     index: LedgerCopies,
+    is_blind: bool,
 }
+
+/// What a search has found, and with which originals.
+type Searched = (TraceResponse, SearchedOriginals);
 
 /// The result of a trace.
 struct Traced {
@@ -98,7 +71,6 @@ impl Service {
     ) -> Result<(String, Reservation)> {
         let Traced { response, info, mut originals } = self.trace_files(request.clone()).await?;
         let TraceRequest { image, consistency, .. } = request;
-        let has_originals = !originals.is_empty();
         originals
             .retain(|file| response.images.iter().any(|it| it.original_sha256 == file.marked_as));
         let mut infos = infos_of(&originals);
@@ -112,7 +84,6 @@ impl Service {
                     .map(|it| (it.marked_as, &**it.upload.file.bytes()))
                     .collect(),
                 response: &response,
-                has_originals,
                 is_stale: consistency == Consistency::Stale,
                 time_ms: clock::unix_ms(),
             };
@@ -123,14 +94,8 @@ impl Service {
         self.run_job(cost::report(&infos), write).await
     }
 
-    async fn inspect_original(&self, file: Bytes) -> Result<OfferedFile> {
-        let upload = Arc::new(self.inspect(file).await?);
-        Ok(OfferedFile { pixel_digest: self.pixel_digest(&upload).await?, upload })
-    }
-
     async fn trace_files(&self, request: TraceRequest) -> Result<Traced> {
-        let TraceRequest { image, originals, consistency } = request;
-        let has_originals = !originals.is_empty();
+        let TraceRequest { image, originals, is_blind, consistency } = request;
         let sha256 = self.digest(&image).await;
         let index = self.copy_index(consistency).await?;
         let mut offered = Vec::new();
@@ -149,26 +114,28 @@ impl Service {
         let Lookup { head, exact, originals, unknown } = lookup;
         let probed = self.probe(image).await;
         let info = probed.as_ref().ok().map(|file| *file.info());
+        let unsearched = |warnings| {
+            (TraceResponse { warnings, ..response(sha256) }, SearchedOriginals::default())
+        };
         let searched = match probed {
-            Ok(_) if exact.is_some() && index.keys() == 0 => Ok(response(sha256)),
+            Ok(_) if exact.is_some() && index.keys() == 0 => Ok(unsearched(Vec::new())),
             Ok(file) => {
                 let image = InspectedImage { file, sha256 };
                 let exact = exact.as_ref().and_then(|exact| Some(exact.record.mark.as_ref()?.id));
-                self.search(SearchInput { image, exact, index }, originals.clone()).await
+                self.search(SearchInput { image, exact, index, is_blind }, originals.clone()).await
             }
             Err(error) => Err(error),
         };
-        let mut response = match searched {
-            Ok(response) => response,
+        let (mut response, searched) = match searched {
+            Ok(searched) => searched,
             Err(error) if exact.is_none() => return Err(error),
             // A file that cannot be decoded has no readable watermark.
-            Err(error) if is_unreadable(&error) => response(sha256),
+            Err(error) if is_unreadable(&error) => unsearched(Vec::new()),
             Err(error @ ServiceError::Scheduler(SchedulerError::TooLarge { .. }))
                 if exact.as_ref().is_some_and(|it| it.origin == Origin::ThisCluster) =>
             {
                 let message = format!("the file was not searched for watermarks: {error}");
-                let warning = Warning::new("not_searched", message);
-                TraceResponse { warnings: vec![warning], ..response(sha256) }
+                unsearched(vec![Warning::new("not_searched", message)])
             }
             Err(error) => return Err(error),
         };
@@ -182,41 +149,62 @@ impl Service {
             mention_unread_nodes(&mut response);
         }
         Ok(Traced {
-            response: TraceResponse { head, ..response }.with_findings(has_originals),
+            response: TraceResponse { head, ..response }.with_findings(&searched),
             info,
             originals,
         })
     }
 
-    /// Searches the image on a codec thread, with each of the `originals`.
-    async fn search(
-        &self,
-        input: SearchInput,
-        originals: Vec<KnownOriginal>,
-    ) -> Result<TraceResponse> {
+    /// Searches the image on a codec thread, with each of the `originals`, and with the references
+    /// that it needs. Also keeps a reference of each of the `originals`.
+    async fn search(&self, input: SearchInput, originals: Vec<KnownOriginal>) -> Result<Searched> {
+        let store = if input.is_blind { None } else { self.deps().references.clone() };
         let cost = cost::trace(input.image.file.info(), &infos_of(&originals));
+        let (layers_max, cost) = match store {
+            Some(_) => cost::with_references(cost, self.deps().scheduler.jobs.bytes()),
+            None => (0, cost),
+        };
         let cache = self.deps().covers.clone();
+        let status = self.status();
+        let members = status.nodes.iter().map(|node| node.id.clone());
+        let other_members = members.filter(|id| *id != self.deps().node).collect_vec();
         let search = move |_: Reservation| {
-            let SearchInput { image, exact, index } = &input;
-            let given: Vec<Digest> = originals.iter().map(|original| original.marked_as).collect();
+            let SearchInput { image, exact, index, is_blind } = &input;
             let open = |it: &KnownOriginal| cache.get_or_load(it.cache_key(), || it.open());
             let opened: Vec<_> = originals.iter().map(open).try_collect()?;
-            let suspect = match originals.is_empty() {
+            let suspect = match originals.is_empty() && store.is_none() {
                 true => SuspectImage::without_colours(image.file.open()?)?,
                 false => SuspectImage::from_file(image.file.open()?)?,
             };
-            let query = Query {
-                suspect: &suspect,
-                originals: &opened.iter().map(Arc::as_ref).collect_vec(),
-                exact: exact.map(|id| id.0),
-                effort: Effort::Full,
+            let exact = exact.map(|id| id.0);
+            let query =
+                Query { suspect: &suspect, originals: &opened, exact, effort: Effort::Full };
+            let mut refusal = None;
+            let findings = match &store {
+                Some(store) => {
+                    let archive = NodeArchive { store, copies: index };
+                    for (known, original) in originals.iter().zip(&opened) {
+                        let make = || Ok(Reference::new(original));
+                        refusal = archive.add_if_missing(known.marked_as, make)?.err().or(refusal);
+                    }
+                    trace_with_references(index, query, &archive, layers_max)?
+                }
+                None => stegcluster_watermark::trace(index, query)?,
             };
-            let findings = stegcluster_watermark::trace(index, query)?;
-            describe(&findings, &suspect, image.sha256, &given, index)
+            let mut response = describe(&findings, &suspect, image.sha256, index)?;
+            response.warnings.extend(refusal.as_ref().map(no_reference));
+            let files = findings.originals;
+            let mut are_all = !originals.is_empty();
+            if !is_blind {
+                let missing = MissingReferences::find(&response, &files, store.as_ref(), index)?;
+                response.warnings.extend(missing.warning(&other_members, index)?);
+                are_all |= layers_max > 0 && missing.is_empty();
+            }
+            Ok((response, SearchedOriginals { files, are_all }))
         };
-        let response = self.run_job(cost, search).await;
+        let searched = self.run_job(cost, search).await;
         self.update_cache_metrics();
-        response?
+        searched?
     }
 }
 
@@ -249,17 +237,12 @@ impl Lookup {
         let mut unknown = Vec::new();
         for file in offered {
             match file {
-                Ok(OfferedFile { upload, pixel_digest }) => {
-                    let marked = index.marked_files(upload.sha256, pixel_digest)?;
-                    if marked.is_empty() {
-                        unknown.push(ServiceError::UnknownOriginal { sha256: upload.sha256 });
+                Ok(file) => {
+                    let known = file.identify(index)?;
+                    if known.is_empty() {
+                        unknown.push(ServiceError::UnknownOriginal { sha256: file.upload.sha256 });
                     }
-                    for marked_as in marked {
-                        let recorded = index.recorded_pixel_digest(marked_as)?;
-                        let other_pixel_digest = recorded.filter(|it| *it != pixel_digest);
-                        let upload = Arc::clone(&upload);
-                        originals.push(KnownOriginal { upload, marked_as, other_pixel_digest });
-                    }
+                    originals.extend(known);
                 }
                 Err(error) => {
                     unknown.push(ServiceError::UnreadableOriginal { cause: error.to_string() })

@@ -93,15 +93,14 @@ pub(super) fn with_exact_record(mut traced: TraceResponse, exact: ExactMatch) ->
     TraceResponse { matched: MatchKind::Exact, ledger_empty: false, ..traced }
 }
 
-/// Turns the `findings` in `suspect`, whose file has this digest, into a response. `originals` has
-/// the digests of the originals that were used.
+/// Turns the `findings` in `suspect`, whose file has this digest, into a response.
 pub(super) fn describe(
     findings: &Findings,
     suspect: &SuspectImage,
     sha256: Digest,
-    originals: &[Digest],
     index: &LedgerCopies,
 ) -> Result<TraceResponse> {
+    let originals = &findings.originals;
     let ledger = &index.ledger;
     let warnings = suspect.warnings.iter().map(Warning::from).collect();
     let mut traced = TraceResponse {
@@ -113,7 +112,7 @@ pub(super) fn describe(
     traced.warnings.extend(findings.limits.iter().map(|limit| Warning::new(limit.code(), limit)));
     let mut named = Vec::new();
     for image in &findings.images {
-        describe_image(image, ledger, &mut traced, &mut named)?;
+        describe_image(image, originals, ledger, &mut traced, &mut named)?;
     }
     traced.records = in_chain_order(named).into_iter().map(Into::into).collect();
     let is_named =
@@ -170,11 +169,12 @@ struct NamedCopy {
 /// Adds `image` and its leads to `traced`, and its named copies with their scores to `named`.
 fn describe_image(
     image: &LocatedImage,
+    originals: &[Digest],
     ledger: &Ledger,
     traced: &mut TraceResponse,
     named: &mut Vec<NamedCopy>,
 ) -> Result<()> {
-    let next_step = next_step(image.is_informed);
+    let next_step = next_step(image.is_informed || originals.contains(&image.original));
     let mut scores = Vec::new();
     let mut newest: Option<Record> = None;
     // The best named copy, or else the best lead, gives the title. Others may be of another mailing.

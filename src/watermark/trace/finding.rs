@@ -21,6 +21,8 @@ pub struct Findings {
     pub is_explained: bool,
     /// The limits that have cut the search short.
     pub limits: BTreeSet<SearchLimit>,
+    /// The digests of the marked files whose originals were searched for.
+    pub originals: Vec<Digest>,
 }
 
 /// A limit that has kept a trace from examining everything. Its text says what to do.

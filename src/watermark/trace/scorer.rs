@@ -3,6 +3,7 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use itertools::{Itertools as _, iproduct};
 use stegcluster_types::{Digest, ForgeryCheck, Signal};
@@ -157,7 +158,7 @@ pub(crate) struct Scorer<'a, I> {
     /// The suspect, and its luma.
     source: &'a SuspectImage,
     suspect: ImageView<'a>,
-    originals: &'a [&'a Original],
+    pub originals: Vec<Arc<Original>>,
     examined: Vec<Examined>,
     /// The work of the current step of the search.
     work: usize,
@@ -174,7 +175,7 @@ fn distance_units(a: &Quad, b: &Quad) -> f64 {
 }
 
 impl<'a, I: CopyIndex> Scorer<'a, I> {
-    pub fn new(index: &'a I, source: &'a SuspectImage, originals: &'a [&'a Original]) -> Self {
+    pub fn new(index: &'a I, source: &'a SuspectImage, originals: Vec<Arc<Original>>) -> Self {
         Self {
             index,
             source,
@@ -241,8 +242,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     }
 
     /// Returns the findings, without those that a later step has explained.
-    pub fn finish(mut self) -> Findings {
-        let mut findings = std::mem::take(&mut self.findings);
+    pub fn result(&self) -> Findings {
+        let mut findings = self.findings.clone();
         // Another file of the same image has nothing to do with a copy that was named.
         findings.images.retain(|image| {
             let is_explained = self.fit(centroid(&image.geometry.outline)) > CellFit::None;
@@ -367,7 +368,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let thumbnail = &proposal.copy.thumbnail;
         match informer {
             Some(Informer { index, to_original }) => {
-                let original = self.originals[index];
+                let original = &self.originals[index];
                 Observation::informed(self.source, to_suspect, thumbnail, original, &to_original)
             }
             None => Observation::blind(&self.suspect, to_suspect, thumbnail),

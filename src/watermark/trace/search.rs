@@ -11,6 +11,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
 
 use itertools::Itertools as _;
 use stegcluster_imaging::pdq::DihedralHashes;
@@ -26,11 +27,10 @@ use crate::trace::scorer::{Precision, Proposal, Scorer};
 use crate::verify::original::Original;
 use crate::verify::similarity::{CellFit, Verdict};
 use crate::verify::thumbnail::Lattice;
-use crate::vision::homography::{Homography, Quad, centroid, distance, lerp, rectangle};
+use crate::vision::homography::{Homography, Point, Quad, centroid, distance, lerp, rectangle};
 use crate::vision::matching::register;
 use crate::vision::outline::Edges;
 use crate::vision::plane::ImageView;
-use crate::vision::sift::Features;
 
 /// The search ends when named copies cover this share of the suspect.
 const EXPLAINED_SHARE: f32 = 0.97;
@@ -77,8 +77,9 @@ pub struct Query<'a> {
     /// The image that may contain copies.
     pub suspect: &'a SuspectImage,
     /// The originals for informed detection. Other images are detected blindly. Each one takes
-    /// about as long as a blind search, so choose among many with a [`Ranking`](crate::Ranking).
-    pub originals: &'a [&'a Original],
+    /// about as long as a blind search, so leave the choice among many to
+    /// [`trace_with_references`](crate::trace_with_references).
+    pub originals: &'a [Arc<Original>],
     /// The id of the copy whose file is identical to the suspect's, if the caller knows one. That
     /// copy is examined first.
     pub exact: Option<u64>,
@@ -99,14 +100,7 @@ impl<'a> Query<'a> {
 /// lists any other copy is at most 1e-9 for each trace, or 1e-4 if somebody forged that copy's
 /// periodic pattern. The search runs on the calling thread, and can take seconds.
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
-    let suspect = query.suspect.image();
-    let scorer = Scorer::new(index, query.suspect, query.originals);
-    let mut tracer = Tracer { index, suspect, scorer, effort: query.effort, crowded: Vec::new() };
-    tracer.run(query)?;
-    if tracer.crowded.iter().any(|outline| tracer.is_unexplained(outline)) {
-        tracer.scorer.findings.limits.insert(SearchLimit::SimilarImages);
-    }
-    Ok(Findings { is_explained: tracer.is_done(), ..tracer.scorer.finish() })
+    Ok(Tracer::run(index, query)?.findings())
 }
 
 /// A part of the suspect that may be an image, with its perceptual hashes.
@@ -115,8 +109,11 @@ struct HashedOutline {
     hashes: DihedralHashes,
 }
 
-struct Tracer<'a, I> {
+/// One search, to which further originals can be added.
+pub(super) struct Tracer<'a, I> {
     index: &'a I,
+    /// The suspect, and its luma.
+    source: &'a SuspectImage,
     suspect: ImageView<'a>,
     scorer: Scorer<'a, I>,
     effort: Effort,
@@ -124,16 +121,63 @@ struct Tracer<'a, I> {
     crowded: Vec<Quad>,
 }
 
-impl<I: CopyIndex> Tracer<'_, I> {
-    fn is_done(&self) -> bool {
+impl<'a, I: CopyIndex> Tracer<'a, I> {
+    /// Takes all steps of the search.
+    pub fn run(index: &'a I, query: Query<'a>) -> Result<Self, I::Error> {
+        let Query { suspect: source, originals, effort, .. } = query;
+        let scorer = Scorer::new(index, source, originals.to_vec());
+        let suspect = source.image();
+        let mut tracer = Self { index, source, suspect, scorer, effort, crowded: Vec::new() };
+        tracer.take_steps(query)?;
+        Ok(tracer)
+    }
+
+    /// Returns the result so far.
+    pub fn findings(&self) -> Findings {
+        let mut findings = self.scorer.result();
+        if self.crowded.iter().any(|outline| self.is_unexplained(outline)) {
+            findings.limits.insert(SearchLimit::SimilarImages);
+        }
+        let originals = self.scorer.originals.iter().map(|original| original.sha256).collect();
+        Findings { is_explained: self.is_done(), originals, ..findings }
+    }
+
+    /// Searches for one more original. Returns true if that has found a watermark. Otherwise the
+    /// original is dropped again.
+    pub fn try_original(&mut self, original: Arc<Original>) -> Result<bool, I::Error> {
+        let evidence_count = |findings: &Findings| {
+            findings.strays.len() + findings.images.iter().filter(|it| it.has_evidence()).count()
+        };
+        let count_before = evidence_count(&self.scorer.findings);
+        self.scorer.originals.push(Arc::clone(&original));
+        self.scorer.begin_step();
+        self.search_originals(&[original])?;
+        let is_found = evidence_count(&self.scorer.findings) > count_before;
+        if !is_found {
+            self.scorer.originals.pop();
+        }
+        Ok(is_found)
+    }
+
+    pub fn is_done(&self) -> bool {
         self.scorer.explained_share() >= EXPLAINED_SHARE
+    }
+
+    pub fn has_name(&self) -> bool {
+        self.scorer.findings.named().next().is_some()
+    }
+
+    /// Returns true if named copies explain more than half of these pixels of the suspect.
+    pub fn explains_most(&self, points: &[Point]) -> bool {
+        let explained = points.iter().filter(|&&point| self.scorer.fit(point) == CellFit::Good);
+        2 * explained.count() > points.len()
     }
 
     fn border(&self) -> Quad {
         rectangle([self.suspect.width as f64, self.suspect.height as f64])
     }
 
-    fn run(&mut self, query: Query<'_>) -> Result<(), I::Error> {
+    fn take_steps(&mut self, query: Query<'_>) -> Result<(), I::Error> {
         let border = self.border();
         if let Some(id) = query.exact
             && let Some(copy) = self.index.copy(id)?
@@ -163,7 +207,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         }
         self.scorer.begin_step();
         self.search_originals(query.originals)?;
-        if query.effort == Effort::Full || self.scorer.findings.named().next().is_some() {
+        if query.effort == Effort::Full || self.has_name() {
             self.scorer.begin_step();
             self.search_outlines()?;
         }
@@ -196,8 +240,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         Ok(())
     }
 
-    fn search_originals(&mut self, originals: &[&Original]) -> Result<(), I::Error> {
-        let mut features = None;
+    fn search_originals(&mut self, originals: &[Arc<Original>]) -> Result<(), I::Error> {
         for original in originals {
             // A named copy may hide another image, if that was pasted in before it was marked.
             let is_explained = |image: &LocatedImage| {
@@ -209,10 +252,9 @@ impl<I: CopyIndex> Tracer<'_, I> {
             let family = self.index.family(original.sha256);
             let first = family.filter_ok(|copy| copy.original == original.sha256).next();
             let Some(copy) = first.transpose()? else { continue };
-            let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
             for layer in &original.layers {
                 stegcluster_imaging::cancel::checkpoint();
-                for to_suspect in register(layer.features(), features) {
+                for to_suspect in register(layer.features(), self.source.features()) {
                     let to_suspect = layer.to_pixels.then(&to_suspect);
                     self.scorer.score(Proposal::new(
                         copy.clone(),

@@ -1,6 +1,7 @@
 //! Traces forgeries, collusions and everyday leaks of real photos.
 
 mod gate;
+mod references;
 
 use image::codecs::jpeg::JpegEncoder;
 use image::imageops::{FilterType, crop_imm, flip_horizontal, replace, resize, rotate90};
@@ -85,10 +86,14 @@ fn fold(copy: &GrayImage) -> impl Fn(u32, u32) -> f64 + use<> {
     move |x, y| tile[index(x, y)] / f64::from((SIDE / PERIOD).pow(2))
 }
 
-fn trace(ledger: &Ledger, leak: &GrayImage, original: Option<&[u8]>) -> Findings {
+fn jpeg(leak: &GrayImage) -> Vec<u8> {
     let mut file = Vec::new();
     leak.write_with_encoder(JpegEncoder::new_with_quality(&mut file, 90)).unwrap();
-    ledger.trace(&file, original)
+    file
+}
+
+fn trace(ledger: &Ledger, leak: &GrayImage, original: Option<&[u8]>) -> Findings {
+    ledger.trace(&jpeg(leak), original)
 }
 
 fn named(findings: &Findings) -> Vec<u64> {

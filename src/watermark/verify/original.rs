@@ -16,7 +16,7 @@ use crate::signal::fingerprint::LOW_CHIP_FACTOR;
 use crate::signal::frame::Frame;
 use crate::signal::mask::{PerceptualMask, perceptual_mask};
 use crate::signal::strokes::Residuals;
-use crate::suspect::decode_with_chroma;
+use crate::suspect::{SuspectImage, decode_with_chroma};
 use crate::verify::similarity::{Comparison, despite_overlay};
 use crate::vision::chroma::Chroma;
 use crate::vision::homography::Homography;
@@ -64,7 +64,7 @@ pub struct Original {
 
 /// The downscaled luma of an original.
 pub(crate) struct Layer {
-    luma: Image,
+    pub luma: Image,
     /// Maps units to the pixels of `luma`.
     pub to_pixels: Homography,
     /// They are computed on first use.
@@ -88,25 +88,57 @@ impl Original {
     /// Like [`Self::open`], for a file whose header was read already.
     pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let (image, chroma, _) = decode_with_chroma(source)?;
-        let frame = Frame { pixels: [image.shape.width as usize, image.shape.height as usize] };
-        let layer = |background| Layer::new(&luma(&image, background));
+        Ok(Self::new(&image, chroma, sha256))
+    }
+
+    /// Like [`Self::from_file`], and also returns the image as a suspect without colours. The file
+    /// is decoded only once.
+    pub fn with_suspect(
+        source: ImageFile<'_>,
+        sha256: Digest,
+    ) -> Result<(Self, SuspectImage), ImageError> {
+        let (image, chroma, _) = decode_with_chroma(source)?;
+        Ok((Self::new(&image, chroma, sha256), SuspectImage::from_decoded(image)))
+    }
+
+    /// Reduces a decoded, upright image. For a JPEG, prefer [`Self::open`], which reads the luma as
+    /// the file stores it.
+    pub fn from_image(image: &Image, sha256: Digest) -> Self {
+        Self::new(image, Some(Chroma::new(image)), sha256)
+    }
+
+    fn new(image: &Image, chroma: Option<Chroma>, sha256: Digest) -> Self {
+        let layer = |background| Layer::new(&luma(image, background));
         let layers = match image.shape.pixel_bytes() {
-            1 => vec![Layer::new(&image)],
-            _ if contrasting_background(&image).is_none() => vec![layer(None)],
+            1 => vec![Layer::new(image)],
+            _ if contrasting_background(image).is_none() => vec![layer(None)],
             _ => vec![layer(Some(Background::White)), layer(Some(Background::Black))],
         };
-        Ok(Self { sha256, layers, chroma, frame })
+        Self { sha256, layers, chroma, frame: frame_of(image) }
     }
+}
+
+fn frame_of(image: &Image) -> Frame {
+    Frame { pixels: [image.shape.width as usize, image.shape.height as usize] }
+}
+
+/// Returns the factor by which the layers of an original with this `frame` are downscaled.
+fn downscale_factor(frame: Frame) -> f64 {
+    let factor = (frame.pixels[0] as f64 * frame.pixels[1] as f64).sqrt() / SIDE_MAX;
+    if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor }
 }
 
 impl Layer {
     /// Downscales the upright `luma` of an original.
     pub fn new(luma: &Image) -> Self {
-        let frame = Frame { pixels: [luma.shape.width as usize, luma.shape.height as usize] };
-        let factor = ((luma.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
-        let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
-        let to_pixels = frame.to_pixels().then(&Homography::scaling([1.0 / factor; 2]));
-        Self { luma: downscale_grey(luma, factor), to_pixels, features: OnceLock::new() }
+        let frame = frame_of(luma);
+        Self::reduced(downscale_grey(luma, downscale_factor(frame)), frame)
+    }
+
+    /// Takes the `luma` that [`Self::new`] has downscaled for an original with this `frame`.
+    pub fn reduced(luma: Image, frame: Frame) -> Self {
+        let scaling = Homography::scaling([1.0 / downscale_factor(frame); 2]);
+        Self { luma, to_pixels: frame.to_pixels().then(&scaling), features: OnceLock::new() }
     }
 
     /// Returns the heap memory in bytes, without the features.

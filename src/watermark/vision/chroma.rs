@@ -12,13 +12,13 @@ const SIDE_MAX: f64 = 640.0;
 
 /// The Cb and Cr of an upright image, at a low resolution.
 pub(crate) struct Chroma {
-    planes: [ChromaPlane; 2],
+    pub planes: [ChromaPlane; 2],
 }
 
-struct ChromaPlane {
-    samples: Image,
+pub(crate) struct ChromaPlane {
+    pub samples: Image,
     /// The samples per pixel of the image, along x and y.
-    scale: [f64; 2],
+    pub scale: [f64; 2],
 }
 
 /// The means of Y, Cb and Cr over the cells of a frame.

@@ -39,7 +39,6 @@ use self::existing::{Conflict, CopyAction, Existing, WantedCopy};
 use self::manifest::Manifest;
 use self::plan::{CopyPath, Delivery, ImageContent, ImagePlan, Layout};
 use super::batch::{Batch, Job, Messages, Processed};
-use super::original_list::{ListedOriginal, OriginalList};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
 use crate::flags::servers::{ServersArgs, watermark_client};
@@ -55,8 +54,10 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// Each copy gets an invisible watermark, and a record in the ledger, the cluster's database of who
 /// got which copy. If a copy leaks, `stegcluster trace` finds the record, even after scaling,
 /// cropping or a screenshot. To store the record, the cluster needs a quorum: more than half of its
-/// voting nodes must run and reach each other. Without a quorum, no copy is made. Keep the images
-/// where they are: this machine remembers their paths, and `trace` uses them.
+/// voting nodes must run and reach each other. Without a quorum, no copy is made.
+///
+/// The node keeps a reference of each image, which is a reduced version that makes traces stronger.
+/// Keep your originals too, because a backup has no references.
 ///
 /// On one machine, you need no server. If it has no ledger yet, the command asks whether to begin one.
 ///
@@ -208,8 +209,6 @@ struct Marker<'a> {
     /// Maps each directory with a manifest to that manifest.
     manifests: BTreeMap<PathBuf, Mutex<Manifest>>,
     counts: Mutex<CopyCounts>,
-    /// The files that have a copy, also from an earlier run.
-    originals: Mutex<Vec<ListedOriginal>>,
 }
 
 /// The copies of one run.
@@ -259,23 +258,16 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let manifests = open_manifests(args, &delivery, &jobs)?;
     use_listed_paths(&mut jobs, &recipients, &manifests);
     let cluster = args.servers.ledger_cluster_or_new(args.init)?;
-    let client = watermark_client(cluster.watermark_servers()?);
+    let client = watermark_client(&cluster)?;
     for (root, manifest) in &manifests {
         let is_replaced = |path: &&Path| args.force || !path.exists();
         manifest.lock().withhold(targets_in(root, &jobs).filter(is_replaced))?;
     }
-    let marker = Marker {
-        args,
-        client: &client,
-        delivery: &delivery,
-        manifests,
-        counts: Mutex::default(),
-        originals: Mutex::default(),
-    };
+    let marker =
+        Marker { args, client: &client, delivery: &delivery, manifests, counts: Mutex::default() };
     let marked =
         batch.run(&client, jobs, |path, plan, messages| marker.mark(path, plan?, messages)).len();
     let counts = *marker.counts.lock();
-    remember(std::mem::take(&mut marker.originals.lock()));
     marker.manifests.values().try_for_each(|manifest| manifest.lock().finish())?;
     marker.print_notes(counts);
     Ok(finish(batch, marked, counts))
@@ -286,18 +278,6 @@ fn finish(batch: Batch, marked: usize, counts: CopyCounts) -> exit::Code {
     let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK })
-}
-
-/// Tells later traces where the `originals` are. The copies are good even if that fails.
-fn remember(originals: Vec<ListedOriginal>) {
-    if !originals.is_empty()
-        && let Some(list) = OriginalList::of_this_user()
-        && let Err(error) = list.add(originals)
-    {
-        output::eprint(&format!(
-            "warning: a trace will not find the originals by itself: {error:#}"
-        ));
-    }
 }
 
 /// Chooses the layout, and checks that `--out` can take it.
@@ -391,11 +371,6 @@ impl Marker<'_> {
             outcomes.push(self.provide_copy(&source, &to.recipient, &root, target)?);
             anyhow::Ok(())
         });
-        if !is_stdio(path)
-            && let Some(copy) = outcomes.iter().rev().find_map(CopyOutcome::record)
-        {
-            self.originals.lock().extend(ListedOriginal::new(path, copy));
-        }
         if let Some(manifest) = self.manifests.get(&root) {
             let manifest = manifest.lock();
             for (to, outcome) in self.delivery.recipients.iter().zip(&mut outcomes) {

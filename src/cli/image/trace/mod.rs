@@ -1,13 +1,15 @@
 //! `stegcluster trace`: finds the recipients of leaked images.
 //!
-//! `originals` traces with the files that the user has named, and `remembered` with those that
-//! `mark` has listed. `stegcluster_report` words the result.
+//! The node searches. `originals` gives it the files that the user has named, and `listed` those
+//! that an earlier version has listed. `stegcluster_report` words each result, and `overview` ends
+//! the output for several images.
 
+mod listed;
 mod originals;
-mod remembered;
+mod overview;
+mod references;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,22 +18,25 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::trace::TraceResponse;
+use stegcluster_api::trace::{MatchKind, REFERENCE_ELSEWHERE, TraceResponse};
+use stegcluster_imaging::format;
 use stegcluster_ops::advice;
-use stegcluster_ops::client::{Client, Servers};
-use stegcluster_ops::discovery::Cluster;
+use stegcluster_ops::client::Client;
 use stegcluster_platform::clock;
-use stegcluster_report::{Report, Summary, summary};
+use stegcluster_report::{Report, summary};
+use stegcluster_types::Warning;
 
-use self::originals::{Caveat, Originals, Traced};
-use self::remembered::Remembered;
-use super::batch::{Batch, Job, Messages, Processed};
-use super::original_list::OriginalList;
+use self::originals::Originals;
+use self::overview::ImageResult;
+use super::batch::{Batch, BatchImage, Job, Messages, Processed};
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
 use crate::flags::servers::{ServersArgs, watermark_client};
 use crate::output;
 use crate::output::destination::Destination;
+
+const BLIND_CAVEAT: &str = "no original was used, so the check for forgeries was skipped. Before you \
+    accuse anybody, trace again without --blind";
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///
@@ -41,15 +46,14 @@ use crate::output::destination::Destination;
 /// not prove who leaked it: anybody who has the copy, or a published version of it, can forge such
 /// a leak. Weaker evidence is labelled as a "lead", which is only a hint.
 ///
-/// Your unmarked original helps to trace leaks that are small, photographed from a screen, or
-/// heavily edited. `trace` searches the originals from which `stegcluster mark` has made copies on
-/// this machine, and sends the likely ones to your own node, the node on this machine. Pass
-/// --original if you marked the image in the dashboard, or if you trace with a node on another
-/// machine. The first search of a large archive is slow, and later ones use a cache. Ctrl-C ends a
-/// search.
+/// The node that has marked an image keeps a reference of it, which is a reduced version of the
+/// original. That helps to trace leaks that are small, photographed from a screen, or heavily
+/// edited. So trace with the node that has marked. If a node lacks a reference, as after a restore,
+/// pass --original.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
-/// images by their content, and names the files that it skips.
+/// images by their content, and names the files that it skips. It only counts the images in which
+/// it finds nothing, and prints those with a recipient last.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster trace leaked.png
@@ -65,15 +69,14 @@ pub struct TraceArgs {
     files: Vec<PathBuf>,
     /// Your unmarked original, or a directory of originals; may be repeated
     ///
-    /// The pixels must be unchanged, but metadata such as keywords may differ. If you give at most
-    /// three files, all of them are sent to a node. If you give more, or a directory, this machine
-    /// first compares them with the leak, and sends only the likely ones [default: the files that
-    /// you have marked on this machine]
+    /// The pixels must be unchanged, but metadata such as keywords may differ. The node keeps a
+    /// reference of each file from which a copy was marked, so later traces do not need this flag.
+    /// Of more than three files, it searches only for those that the leak resembles.
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
-    /// Use no original, not even those that this machine remembers from `mark`
+    /// Use none of the node's references
     ///
-    /// This is much faster if you check many images, and most of them are not yours. But it misses
+    /// This is faster if you check many images, and most of them are not yours. But it misses
     /// leaks that are small or heavily edited. It also skips the check for forgeries, which are
     /// images that somebody made to blame a recipient. Trace again without this flag before you
     /// accuse anybody.
@@ -101,35 +104,12 @@ pub struct TraceArgs {
     json: bool,
 }
 
-/// Where the originals come from.
-enum OriginalSource {
-    Named(Originals),
-    Remembered(Box<Remembered>),
-    /// The user wants no original.
-    Blind,
-    /// This user has no list of originals, or no node may get them.
-    Unavailable,
-}
-
-/// What the end of a batch needs to know about one image.
-struct ImageResult {
-    verdict: Verdict,
-    caveat: Option<Caveat>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    /// A recipient is named.
-    Traced,
-    NotTraced,
-}
-
 /// The JSON for one image.
 #[derive(Serialize)]
 struct TraceOutput<'a> {
     #[serde(flatten)]
     response: &'a TraceResponse,
-    /// The paths of the originals that were used.
+    /// The paths of those files of `--original` that the result is about.
     originals: Vec<Cow<'a, str>>,
 }
 
@@ -145,147 +125,129 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
     let cluster = args.servers.ledger_cluster()?;
-    let servers = cluster.watermark_servers()?;
-    let client = watermark_client(servers.clone());
+    // All requests go to one node, because each has references of its own.
+    let client = watermark_client(&cluster)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
-    let source = if args.blind {
-        OriginalSource::Blind
-    } else if args.originals.is_empty() {
-        OriginalSource::of_this_machine(&cluster, &servers, consistency)
-    } else {
-        OriginalSource::Named(Originals::find(
-            &client,
-            &args.originals,
-            args.recursive,
-            consistency,
-        )?)
+    let mut originals = match args.originals.is_empty() {
+        true => Originals::default(),
+        false => Originals::find(&client, &args.originals, args.recursive, consistency)?,
     };
-    let named = source.named();
-    let inputs = images.iter().map(|image| image.path.as_path());
-    let inputs = inputs.chain(named.into_iter().flat_map(Originals::paths));
-    let open = |path| open_report(path, inputs, args.force);
-    let report = args.report.as_deref().map(open).transpose()?;
-    let trace = |path: &Path, (), messages: &mut Messages| {
+    let inputs = images.iter().map(|image| image.path.as_path()).chain(originals.paths());
+    let report =
+        args.report.as_deref().map(|it| open_report(it, inputs, args.force)).transpose()?;
+    originals.send_references(&client, consistency)?;
+    if !args.blind {
+        listed::send_to_own_node(&cluster, &client, consistency)?;
+    }
+    let has_overview = batch.is_several() && !args.json;
+    let tracer = Tracer { args, client: &client, consistency, originals, report, has_overview };
+    let job = |image: BatchImage| {
+        let source = if image.root.is_some() { Source::Directory } else { Source::Argument };
+        Job { path: image.path, input: source }
+    };
+    let jobs = images.into_iter().map(job).collect();
+    let results = batch.run(&client, jobs, |path, source, out| tracer.trace(path, source, out));
+    if args.blind && !results.is_empty() {
+        output::error(&format!("--blind: {BLIND_CAVEAT}"));
+    }
+    Ok(overview::finish(batch, results))
+}
+
+/// How the command has come to a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Argument,
+    Directory,
+}
+
+/// What the traces of one command share.
+struct Tracer<'a> {
+    args: &'a TraceArgs,
+    client: &'a Client,
+    consistency: Consistency,
+    originals: Originals,
+    report: Option<Destination>,
+    /// True if the output is for a person, and about several images.
+    has_overview: bool,
+}
+
+impl Tracer<'_> {
+    fn trace(
+        &self,
+        path: &Path,
+        source: Source,
+        messages: &mut Messages,
+    ) -> Result<Processed<ImageResult>> {
+        let Self { args, client, .. } = *self;
         let file = files::read_image(path, FILES_BYTES_MAX)?;
-        for unused in named.iter().flat_map(|named| named.too_large(file.len() as u64)) {
-            messages.warn(
-                unused,
-                "this original was not used, because it and the leak together are \
-                    too large to send to a node",
-            );
+        // A saved web page has error pages and scripts with the extensions of images.
+        if source == Source::Directory && !format::is_image(&file) {
+            return Ok(Processed::Skipped { reason: "it is not an image" });
         }
-        let traced = source.trace(&file, &client.session(), consistency)?;
-        let response = &traced.public_response();
-        let has_originals = named.is_some() || !traced.used.is_empty();
-        let summary = summary(response, has_originals);
-        messages.print(if args.json {
-            json(path, &traced)?
-        } else {
-            text(path, &traced, &summary)
-        });
-        for warning in traced.response.warnings.iter().chain(&traced.private_warnings) {
+        let attached = self.originals.attachments(file.len() as u64, messages)?;
+        let mut response = client.trace(&file, &attached, args.blind, self.consistency)?.value;
+        let mut result = ImageResult::new(&response);
+        let is_miss = response.matched == MatchKind::None && !response.ledger_empty;
+        let is_only_counted = self.has_overview && source == Source::Directory && is_miss;
+        let mut warnings = response.warnings.clone();
+        if is_only_counted {
+            let general = warnings.extract_if(.., |warning| warning.code == REFERENCE_ELSEWHERE);
+            result.advice.extend(general.map(|warning| warning.message));
+            result.advice.extend(response.remedy.map(overview::advice_for_misses));
+        }
+        if args.blind {
+            response.warnings.push(Warning::new("blind", BLIND_CAVEAT));
+        }
+        let is_deferred = self.has_overview && response.is_traced();
+        let messages = if is_deferred { &mut result.deferred } else { messages };
+        if args.json {
+            messages.print(self.json(path, &response)?);
+        } else if !is_only_counted {
+            messages.print(format!("{}: {}\n", path.escaped(), self.lines(&response).join("\n  ")));
+        }
+        for warning in &warnings {
             messages.warn(path, &advice::warning_text(warning));
         }
-        if let Some(target) = &report {
-            // A report may be passed on, so it shows an unmarked image only on request.
-            let located = match named {
-                Some(named) => named.read_located(response)?,
-                None => BTreeMap::new(),
-            };
-            let page = Report {
-                name: &files::base_name(path),
-                file: &file,
-                originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
-                response,
-                has_originals,
-                is_stale: args.stale,
-                time_ms: clock::unix_ms(),
-            };
-            target.write(page.html().as_bytes())?;
+        if let Some(target) = &self.report {
+            target.write(self.report_page(path, &file, &response)?.as_bytes())?;
             let written = format!("report written to {}", target.describe());
             if args.json { messages.progress(written) } else { messages.print(written + "\n") }
         }
-        let verdict = if response.is_traced() { Verdict::Traced } else { Verdict::NotTraced };
-        Ok(Processed::Done(ImageResult { verdict, caveat: traced.caveat }))
-    };
-    let jobs = images.into_iter().map(|image| Job { path: image.path, input: () }).collect();
-    let results = batch.run(&client, jobs, trace);
-    Ok(finish(batch, &results))
-}
-
-/// Prints the caveats and the summary of `batch`, and returns the exit code.
-fn finish(batch: Batch, results: &[ImageResult]) -> exit::Code {
-    for caveat in results.iter().filter_map(|result| result.caveat).unique() {
-        output::error(&format!("{}: {}", caveat.flag(), caveat.warning().message));
+        Ok(Processed::Done(result))
     }
-    let traced = results.iter().filter(|result| result.verdict == Verdict::Traced).count();
-    let untraced = results.len() - traced;
-    let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
-    exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK })
-}
 
-impl OriginalSource {
-    /// Returns the originals that `mark` has listed, if the own node is one of `servers`. The user
-    /// has not asked to send them, so no other server gets them. Any server can claim to belong to
-    /// the user's cluster.
-    fn of_this_machine(cluster: &Cluster, servers: &Servers, consistency: Consistency) -> Self {
-        let listed = match OriginalList::of_this_user().map(|list| list.read()) {
-            Some(Ok(listed)) => listed,
-            Some(Err(error)) => {
-                output::eprint(&format!("warning: tracing without originals: {error:#}"));
-                return Self::Unavailable;
-            }
-            None => return Self::Unavailable,
+    /// Returns the result for the image at `path`, as a line of JSON.
+    fn json(&self, path: &Path, response: &TraceResponse) -> Result<String> {
+        let originals = self.originals.paths_in(response);
+        let originals = originals.into_iter().map(Path::to_string_lossy).collect();
+        output::json_line(Some(path), None, &TraceOutput { response, originals })
+    }
+
+    /// Returns the result for one image, as lines for a person.
+    fn lines(&self, response: &TraceResponse) -> Vec<String> {
+        let summary = summary(response);
+        let mut lines = summary.lines();
+        let originals = self.originals.paths_in(response);
+        if !originals.is_empty() {
+            lines.push(format!("original: {}", originals.iter().map(|it| it.escaped()).join(", ")));
+        }
+        lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
+        lines
+    }
+
+    fn report_page(&self, path: &Path, file: &[u8], response: &TraceResponse) -> Result<String> {
+        // A report may be passed on, so it shows an unmarked image only on request.
+        let located = self.originals.read_located(response)?;
+        let page = Report {
+            name: &files::base_name(path),
+            file,
+            originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
+            response,
+            is_stale: self.args.stale,
+            time_ms: clock::unix_ms(),
         };
-        match servers.with_list(servers.iter().filter_map(|server| cluster.own_node_at(server))) {
-            Some(own_nodes) => {
-                let client = watermark_client(own_nodes);
-                Self::Remembered(Box::new(Remembered::new(listed, client, consistency)))
-            }
-            None => Self::Unavailable,
-        }
+        Ok(page.html())
     }
-
-    fn named(&self) -> Option<&Originals> {
-        match self {
-            Self::Named(originals) => Some(originals),
-            Self::Remembered(_) | Self::Blind | Self::Unavailable => None,
-        }
-    }
-
-    fn trace(
-        &self,
-        image: &[u8],
-        session: &Client,
-        consistency: Consistency,
-    ) -> Result<Traced<'_>> {
-        let send = |originals: &[Vec<u8>]| Ok(session.trace(image, originals, consistency)?.value);
-        match self {
-            Self::Named(originals) => originals.trace(image, send),
-            Self::Unavailable => Ok(Traced::blind(send(&[])?)),
-            Self::Blind => Ok(Traced { caveat: Some(Caveat::Blind), ..Traced::blind(send(&[])?) }),
-            Self::Remembered(remembered) => remembered.refine(image, &send(&[])?),
-        }
-    }
-}
-
-/// Returns the result for the image at `path`, as a line of JSON.
-fn json(path: &Path, traced: &Traced) -> Result<String> {
-    let mut response = traced.public_response();
-    response.warnings.extend_from_slice(&traced.private_warnings);
-    let originals = traced.used.iter().map(|original| original.path.to_string_lossy()).collect();
-    output::json_line(Some(path), None, &TraceOutput { response: &response, originals })
-}
-
-/// Returns the result for the image at `path`, as lines for a person.
-fn text(path: &Path, traced: &Traced, summary: &Summary) -> String {
-    let mut lines = summary.lines();
-    if !traced.used.is_empty() {
-        let paths = traced.used.iter().map(|original| original.path.escaped()).join(", ");
-        lines.push(format!("original: {paths}"));
-    }
-    lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
-    format!("{}: {}\n", path.escaped(), lines.join("\n  "))
 }
 
 /// Opens the report's file. Fails if it would overwrite an input, or without `force` any file.

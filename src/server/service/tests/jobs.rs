@@ -17,7 +17,7 @@ use stegcluster_imaging::synthetic;
 use stegcluster_stego::{Codec, CoverCache, EmbedKind, EmbedParams};
 use stegcluster_types::OutputFormat;
 use stegcluster_watermark::{
-    CopyOptions, Embedder, HostImage, Key, MemoryIndex, Query, SuspectImage,
+    CopyOptions, Embedder, HostImage, Key, MemoryIndex, Original, Query, Reference, SuspectImage,
 };
 
 enum Limit {
@@ -29,11 +29,14 @@ enum Limit {
 }
 
 /// Each function that calls `run_job`, with a limit for each of its calls.
-const JOBS: [(&str, Limit); 16] = [
+const JOBS: [(&str, Limit); 17] = [
+    ("add_reference", Limit::Checkpoint(reference)),
+    ("analyse", Limit::Checkpoint(trace)),
     ("capacity", Limit::Checkpoint(capacity)),
     ("compare", Limit::BoundedInput(header)),
     ("compare", Limit::Checkpoint(compare)),
     ("dataset", Limit::BoundedInput(dataset)),
+    ("decode_once", Limit::Checkpoint(mark)),
     ("default_cover", Limit::Checkpoint(enlarge)),
     ("extract", Limit::Checkpoint(extract)),
     ("make_copy", Limit::Checkpoint(mark)),
@@ -44,8 +47,6 @@ const JOBS: [(&str, Limit); 16] = [
     ("robust_capacity", Limit::Checkpoint(robust_capacity)),
     ("run_embed", Limit::Checkpoint(embed)),
     ("search", Limit::Checkpoint(trace)),
-    ("search_and_copy", Limit::Checkpoint(mark)),
-    ("search_parents", Limit::Checkpoint(trace)),
 ];
 
 #[test]
@@ -151,6 +152,10 @@ fn trace() {
     let suspect = uncancelled(|| SuspectImage::open(PHOTO).unwrap());
     let index = MemoryIndex::new(&Key::new([7; 32]));
     let Ok(_) = stegcluster_watermark::trace(&index, Query::new(&suspect));
+}
+
+fn reference() {
+    Reference::new(&Original::open(PHOTO, Default::default()).unwrap());
 }
 
 fn dataset() {

@@ -10,7 +10,7 @@ use super::*;
 const LEAKS: usize = 40;
 /// Each is two below the count that the seed gives, because processors round differently.
 const NAMED_BLIND_MIN: usize = 10;
-const NAMED_WITH_ORIGINAL_MIN: usize = 37;
+const NAMED_WITH_REFERENCES_MIN: usize = 37;
 const FORGERIES_OF_EACH_KIND: usize = 3;
 
 /// Returns `copy` as a JPEG after a crop, a downscale and changes of orientation and tone.
@@ -43,32 +43,35 @@ fn enough_leaks_get_the_right_name_and_none_a_wrong_one() {
     let landscape = png(scaled(&landscape, 960, 540));
     let [landscape_copy] = ledger.mark(&landscape, [OTHER]).map(DynamicImage::into_luma8);
     ledger.record(&landscape, (31..50).map(id));
-    let sources = [(PHOTO, &portrait_copy, ANNA), (&landscape, &landscape_copy, OTHER)];
+    ledger.keep_reference(PHOTO);
+    ledger.keep_reference(&landscape);
+    let sources = [(&portrait_copy, ANNA), (&landscape_copy, OTHER)];
 
     let mut random = rng(1);
     let mut named_blind = 0;
-    let mut named_with_original = 0;
-    for (number, (original, copy, recipient)) in sources.into_iter().cycle().take(LEAKS).enumerate()
-    {
+    let mut named_with_references = 0;
+    for (number, (copy, recipient)) in sources.into_iter().cycle().take(LEAKS).enumerate() {
         let leak = leak_of(copy, &mut random);
-        for (original, count) in
-            [(None, &mut named_blind), (Some(original), &mut named_with_original)]
-        {
-            let names = named(&ledger.trace(&leak, original));
+        for (findings, count) in [
+            (ledger.trace(&leak, None), &mut named_blind),
+            (ledger.trace_with_references(&leak, 2), &mut named_with_references),
+        ] {
+            let names = named(&findings);
             assert!(names.is_empty() || names == [recipient], "leak {number} names {names:?}");
             *count += names.len();
         }
     }
     assert!(
-        named_blind >= NAMED_BLIND_MIN && named_with_original >= NAMED_WITH_ORIGINAL_MIN,
-        "of {LEAKS} leaks, {named_blind} were named blind, and {named_with_original} with the original"
+        named_blind >= NAMED_BLIND_MIN && named_with_references >= NAMED_WITH_REFERENCES_MIN,
+        "of {LEAKS} leaks, {named_blind} were named blind, and {named_with_references} with references"
     );
 }
 
 /// Anna has her own copy, the original and what Bob has published, and wants to blame him.
 #[test]
 fn no_forgery_names_its_victim_or_a_bystander() {
-    let (ledger, [anna, bob]) = marked();
+    let (mut ledger, [anna, bob]) = marked();
+    ledger.keep_reference(PHOTO);
     let (original, other) = (original(), other_photo());
     let (her_pattern, his_pattern) = (fold(&anna), fold(&bob));
     let his_watermark = |x, y| level(&bob, x, y) - level(&original, x, y);
@@ -85,7 +88,9 @@ fn no_forgery_names_its_victim_or_a_bystander() {
             with_thumbnail(&anna, &bob, thumbnail_side),
         ];
         for (kind, forgery) in forgeries.iter().enumerate() {
-            let names = named(&trace(&ledger, forgery, Some(PHOTO)));
+            let leak = jpeg(forgery);
+            let both = [ledger.trace(&leak, Some(PHOTO)), ledger.trace_with_references(&leak, 1)];
+            let names = both.iter().flat_map(named).collect_vec();
             assert!(
                 names.iter().all(|name| *name == ANNA),
                 "round {round}, kind {kind}: {names:?}"

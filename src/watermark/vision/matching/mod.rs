@@ -120,18 +120,6 @@ struct DescriptorBlock([[f32; LANES]; DESCRIPTOR_LEN]);
 ///
 /// There are at most four. They are coarse, and the caller must verify them by content.
 pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homography> {
-    select(&fits(original, suspect), original.size, suspect.size)
-}
-
-/// Returns the evidence for the best position of the original in the suspect, and the points of the
-/// suspect that give it. A match that agrees with that position adds up to 2.2.
-pub(crate) fn best_fit(original: &Features, suspect: &Features) -> Option<(f64, Vec<Point>)> {
-    let best = fits(original, suspect).into_iter().next()?;
-    Some((best.score, best.inliers.iter().map(|inlier| inlier.to.position).collect()))
-}
-
-/// Returns the transforms that enough matches agree with, best first.
-fn fits(original: &Features, suspect: &Features) -> Vec<Registration> {
     let matches = [false, true].map(|is_dark| find_matches(original, suspect, is_dark)).concat();
     let side = (original.size[0] * original.size[1]).sqrt();
     let mut fits: Vec<Registration> = Vec::new();
@@ -148,7 +136,7 @@ fn fits(original: &Features, suspect: &Features) -> Vec<Registration> {
         }
     }
     fits.sort_by(|a, b| b.score.total_cmp(&a.score));
-    fits
+    select(&fits, original.size, suspect.size)
 }
 
 /// Returns the matches of each dark or each bright keypoint of the original.

@@ -17,7 +17,7 @@ const SCALE_UNIT: f32 = u8::MAX as f32;
 /// Two numbers as little-endian `f32`.
 const PAIR_BYTES: usize = 8;
 /// Position, axis, `is_dark`, the scales of both halves, and one byte for each pair of values.
-pub const KEYPOINT_BYTES: usize = 2 * PAIR_BYTES + 3 + HALF_LEN;
+const KEYPOINT_BYTES: usize = 2 * PAIR_BYTES + 3 + HALF_LEN;
 
 /// Maps the values of half a descriptor to four bits.
 struct Quantiser {
@@ -43,6 +43,7 @@ impl Quantiser {
 
 /// The size of an image, and then its keypoints with their descriptors, the coarsest last. No
 /// keypoint is stretched.
+#[derive(Debug, Clone)]
 pub(crate) struct PackedFeatures {
     bytes: Vec<u8>,
 }

@@ -1,19 +1,13 @@
-// Finds the originals that the ledger knows, and traces an image with them.
+// Gives the node the references of originals, and traces an image with them.
 // Start at `traceWithOriginals`.
 
-import { FILES_BYTES_MAX, fileDigest, requestJson } from "./api.js";
+import { FILES_BYTES_MAX, requestJson } from "./api.js";
 import { shortList } from "./format.js";
 
-/** `TRACE_ORIGINALS_UNRANKED_MAX` in `api/limits.rs`. Only the command can rank more originals. */
-const ORIGINALS_MAX = 3;
-
-/** Why a file is not used as an original. */
-const SKIP_REASONS = {
-  unknown: "no copy was marked from exactly these pixels. If version 0.4.0 or older made the copy, the original’s metadata must be unchanged too",
-  copy: "a marked copy is not an original",
-  tooLarge: "too large to be sent together with the other files",
-  unreadable: "changed, moved or deleted since it was chosen",
-};
+/** `TRACE_ORIGINALS_ATTACHED_MAX` in `api/limits.rs`. Of more originals, the node's index chooses. */
+const ATTACHED_MAX = 3;
+/** The errors that concern only one file. */
+const FILE_ERRORS = ["unknown_original", "not_an_image", "too_large"];
 
 /**
  * @typedef {{file: File, isStale: boolean, signal: AbortSignal, progress: (text: string) => void}}
@@ -21,20 +15,32 @@ const SKIP_REASONS = {
  */
 
 /**
- * Traces `query.file` with those of `files` from which copies were marked.
+ * Traces `query.file`, once the node has the references of `files`.
  *
  * @returns {Promise<{response, sent: File[], notes: string[]}>} the response, the originals in its
  *   request, and a note for each kind of file that was skipped.
- * @throws if there are more than `ORIGINALS_MAX` files.
  */
 export async function traceWithOriginals(query, files) {
-  if (files.length > ORIGINALS_MAX) {
-    throw new Error(`this page takes at most ${ORIGINALS_MAX} originals, and you have chosen ${files.length}; choose the likely ones, or use \`stegcluster trace\`, which searches a whole folder`);
+  const skipped = new Map();
+  const skip = (file, reason) => skipped.set(reason, [...(skipped.get(reason) ?? []), file.name]);
+  const sent = [];
+  let freeBytes = FILES_BYTES_MAX - query.file.size;
+  for (const [index, file] of files.entries()) {
+    query.progress(`Sending original ${index + 1} of ${files.length}…`);
+    const { problem, refusal } = await addReference(file, query);
+    const mustAttach = refusal !== undefined || files.length <= ATTACHED_MAX;
+    if (problem) {
+      skip(file, problem);
+    } else if (mustAttach && sent.length < ATTACHED_MAX && file.size <= freeBytes) {
+      sent.push(file);
+      freeBytes -= file.size;
+    } else if (refusal) {
+      skip(file, `the node keeps no reference, because ${refusal}. Choose fewer originals`);
+    }
   }
-  const { originals, notes } = await findOriginals(query, files);
   query.progress("Tracing the image…");
-  const response = await requestJson(...traceRequest("/api/v1/trace", "application/json", query, originals));
-  return { response, sent: originals, notes };
+  const response = await requestJson(...traceRequest("/api/v1/trace", "application/json", query, sent));
+  return { response, sent, notes: [...skipped].map(([reason, names]) => `Skipped ${shortList(names)}: ${reason}.`) };
 }
 
 /** Returns the arguments of `request` for `route`, which takes the form of a trace. */
@@ -45,29 +51,16 @@ export function traceRequest(route, accept, { file, isStale, signal }, originals
   return [`${route}${isStale ? "?consistency=stale" : ""}`, { method: "POST", body, signal, headers: { Accept: accept } }];
 }
 
-async function findOriginals(query, files) {
-  const originals = [];
-  let freeBytes = FILES_BYTES_MAX - query.file.size;
-  const skipped = new Map(Object.keys(SKIP_REASONS).map((role) => [role, []]));
-  for (const [index, file] of files.entries()) {
-    query.progress(`Checking original ${index + 1} of ${files.length}…`);
-    if (file.size > freeBytes) {
-      skipped.get("tooLarge").push(file.name);
-      continue;
-    }
-    const sha256 = await fileDigest(file).catch(() => null);
-    let role = sha256 ? await roleOf(sha256, query) : "unreadable";
-    const pixels = role === "unknown" ? await pixelDigest(file, query) : null;
-    if (pixels) role = await roleOf(pixels, query);
-    if (role === "original") {
-      originals.push(file);
-      freeBytes -= file.size;
-    } else {
-      skipped.get(role).push(file.name);
-    }
+/** Returns the node's response, or the `problem` of a file that is no original. */
+async function addReference(file, query) {
+  const isReadable = await file.slice(0, 1).arrayBuffer().then(() => true, () => false);
+  if (!isReadable) return { problem: "changed, moved or deleted since it was chosen" };
+  try {
+    return await requestJson(...traceRequest("/api/references", "application/json", { ...query, file }, []));
+  } catch (error) {
+    if (!FILE_ERRORS.includes(error.code)) throw error;
+    return { problem: error.message };
   }
-  const notes = [...skipped].filter(([, names]) => names.length).map(([role, names]) => `Skipped ${shortList(names)}: ${SKIP_REASONS[role]}.`);
-  return { originals, notes };
 }
 
 const pixelDigests = new WeakMap();
@@ -83,27 +76,8 @@ export async function pixelDigest(file, { signal }) {
   try {
     pixelDigests.set(file, await requestJson("/api/pixel-digest", { method: "POST", body, signal }));
   } catch (error) {
-    if (!["not_an_image", "too_large"].includes(error.code)) throw error;
+    if (!FILE_ERRORS.includes(error.code)) throw error;
     pixelDigests.set(file, null);
   }
   return pixelDigests.get(file);
-}
-
-/**
- * Asks the ledger whether the file with this SHA-256 or pixel digest is an "original", a marked
- * "copy" or "unknown".
- */
-async function roleOf(digest, { isStale, signal }) {
-  const parameters = new URLSearchParams({ image: digest });
-  if (isStale) parameters.set("consistency", "stale");
-  let role = "unknown";
-  // Embeds may use the file too, so this may take several pages.
-  for (;;) {
-    const { records, next } = await requestJson(`/api/v1/records?${parameters}`, { signal });
-    const marked = records.filter((record) => record.mark);
-    if (marked.some((record) => [record.cover_sha256, record.mark.pixel_digest].includes(digest))) return "original";
-    if (marked.some((record) => record.stego_sha256 === digest)) role = "copy";
-    if (!next || next === parameters.get("after")) return role;
-    parameters.set("after", next);
-  }
 }

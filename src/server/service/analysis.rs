@@ -1,0 +1,93 @@
+//! Does what only the first copy of an image needs: it searches the image for earlier watermarks,
+//! and makes its reference. Both share one decoding. Begin with [`AnalysisJob`].
+
+use std::sync::Arc;
+
+use stegcluster_api::record::Parent;
+use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_types::Digest;
+use stegcluster_watermark::{Original, Reference, SuspectImage};
+
+use super::copies::LedgerCopies;
+use super::{Result, ServiceError};
+use crate::references::ReferenceError;
+
+/// The copies that an upload already contains.
+pub(super) enum Ancestry {
+    Known(Vec<Parent>),
+    /// The search needs more memory than this node has.
+    NotSearched(ServiceError),
+}
+
+/// What is known about an upload before its copy is recorded.
+pub(super) struct Analysis {
+    pub ancestry: Ancestry,
+    /// `Ok(None)` if the node needs none.
+    pub reference: Result<Option<Reference>, ReferenceError>,
+}
+
+/// What must be found out about the upload with the digest `sha256`.
+#[derive(Clone)]
+pub(super) struct AnalysisJob {
+    pub index: Arc<LedgerCopies>,
+    pub sha256: Digest,
+    /// `None` if only a search of the image can tell.
+    pub recorded_parents: Option<Vec<Parent>>,
+    pub wants_reference: Result<bool, ReferenceError>,
+}
+
+impl AnalysisJob {
+    fn makes_reference(&self) -> bool {
+        matches!(self.wants_reference, Ok(true))
+    }
+
+    /// Returns the result, if it does not need the image.
+    pub fn without_image(&self) -> Option<Analysis> {
+        let parents = self.recorded_parents.clone()?;
+        (!self.makes_reference()).then(|| self.result(Ancestry::Known(parents), None))
+    }
+
+    /// Returns the result on a node that lacks the memory for the job, as `error` says.
+    pub fn without_memory(&self, error: ServiceError) -> Analysis {
+        let parents = self.recorded_parents.clone();
+        let mut result =
+            self.result(parents.map_or(Ancestry::NotSearched(error), Ancestry::Known), None);
+        if self.makes_reference() {
+            result.reference = Err(ReferenceError::TooLarge);
+        }
+        result
+    }
+
+    /// Decodes `file`, and analyses it.
+    pub fn run_on_file(&self, file: ImageFile<'_>) -> Result<Analysis> {
+        if !self.makes_reference() {
+            let suspect = SuspectImage::without_colours(file)?;
+            return self.run(None, || suspect);
+        }
+        let (original, suspect) = Original::with_suspect(file, self.sha256)?;
+        self.run(Some(original), || suspect)
+    }
+
+    /// Analyses a decoded, upright image.
+    pub fn run_on_image(&self, image: &Image) -> Result<Analysis> {
+        let original = self.makes_reference().then(|| Original::from_image(image, self.sha256));
+        self.run(original, || SuspectImage::from_image(image))
+    }
+
+    fn run(
+        &self,
+        original: Option<Original>,
+        suspect: impl FnOnce() -> SuspectImage,
+    ) -> Result<Analysis> {
+        let reference = original.map(|original| Reference::new(&original));
+        let parents = match &self.recorded_parents {
+            Some(parents) => parents.clone(),
+            None => self.index.parents_in(&suspect(), self.sha256)?,
+        };
+        Ok(self.result(Ancestry::Known(parents), reference))
+    }
+
+    fn result(&self, ancestry: Ancestry, reference: Option<Reference>) -> Analysis {
+        Analysis { ancestry, reference: self.wants_reference.clone().map(|_| reference) }
+    }
+}

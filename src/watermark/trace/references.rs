@@ -1,0 +1,153 @@
+//! Traces a suspect with the references that it needs, out of an archive of any size.
+//!
+//! A first search uses only the originals of the query. If it meets images whose references it
+//! lacks, it is repeated with those, and only the last result counts. So no name escapes the check
+//! for forgeries. If named copies do not fill the suspect, the archive's candidates come next.
+
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use stegcluster_types::Digest;
+
+use crate::archive::Archive;
+use crate::archive::ranking::candidates;
+use crate::trace::finding::{Findings, SearchLimit};
+use crate::trace::index::CopyIndex;
+use crate::trace::search::{Query, Tracer};
+use crate::verify::original::Original;
+
+/// The most searches of one trace.
+const ROUNDS_MAX: usize = 4;
+/// A search is repeated for at most this many images in which it has found no watermark.
+const LOOK_ALIKES_MAX: usize = 5;
+/// While nobody is named, this many candidates are tried even if the suspect hardly resembles them.
+const GUESSES: usize = 2;
+/// The most candidates that are tried in vain, while nobody is named. Each takes about half a
+/// second.
+const FAILURES_MAX: usize = 12;
+/// The same once somebody is named. The rest of the suspect is usually a web page.
+const FURTHER_FAILURES_MAX: usize = 3;
+
+/// Like [`trace()`](crate::trace()), and also uses the originals of which `archive` has a
+/// reference. At most `layers_max` of their layers are in memory at once, with 7 MB each. An
+/// original has one layer, or two if it is transparent.
+pub fn trace_with_references<I: CopyIndex>(
+    index: &I,
+    query: Query<'_>,
+    archive: &impl Archive<Error = I::Error>,
+    layers_max: usize,
+) -> Result<Findings, I::Error> {
+    let mut search =
+        ArchiveSearch { index, query, archive, layers_max, loaded: Vec::new(), tried: Vec::new() };
+    let mut has_ranked = false;
+    let mut is_crowded = false;
+    let mut round = 1;
+    loop {
+        let originals = [query.originals, &search.loaded].concat();
+        let mut tracer = Tracer::run(index, Query { originals: &originals, ..query })?;
+        let mut must_repeat = round < ROUNDS_MAX && search.load_mentioned(&tracer.findings())?;
+        if !must_repeat && !has_ranked && !tracer.is_done() {
+            has_ranked = true;
+            is_crowded = search.try_candidates(&mut tracer)? == Candidates::Left;
+            must_repeat = round < ROUNDS_MAX && search.load_mentioned(&tracer.findings())?;
+        }
+        if !must_repeat {
+            let mut findings = tracer.findings();
+            if is_crowded && findings.named().next().is_none() {
+                findings.limits.insert(SearchLimit::SimilarImages);
+            }
+            let searched = query.originals.iter().map(|it| it.sha256).chain(search.tried);
+            return Ok(Findings { originals: searched.collect(), ..findings });
+        }
+        round += 1;
+    }
+}
+
+/// Whether every candidate that the suspect clearly resembles was tried.
+#[derive(PartialEq, Eq)]
+enum Candidates {
+    Tried,
+    Left,
+}
+
+struct ArchiveSearch<'a, I, A> {
+    index: &'a I,
+    query: Query<'a>,
+    archive: &'a A,
+    layers_max: usize,
+    /// The originals that a repeated search needs.
+    loaded: Vec<Arc<Original>>,
+    /// The files whose references were searched for, whether or not they were kept.
+    tried: Vec<Digest>,
+}
+
+impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
+    fn is_loaded(&self, file: Digest) -> bool {
+        self.query.originals.iter().chain(&self.loaded).any(|original| original.sha256 == file)
+    }
+
+    /// Returns the original of `file` from the reference `id`, if it is intact and fits into the
+    /// memory.
+    fn open(&mut self, id: Digest, file: Digest) -> Option<Arc<Original>> {
+        let original = self.archive.reference(id)?.original(file)?;
+        let layers: usize = self.loaded.iter().map(|it| it.layers.len()).sum();
+        if layers + original.layers.len() > self.layers_max {
+            return None;
+        }
+        self.tried.push(file);
+        Some(Arc::new(original))
+    }
+
+    /// Loads the references of the images that `findings` has met without their originals. Returns
+    /// true if there were any.
+    fn load_mentioned(&mut self, findings: &Findings) -> Result<bool, I::Error> {
+        let count_before = self.loaded.len();
+        let blind = findings.images.iter().filter(|image| !image.is_informed);
+        let (marked, unmarked): (Vec<_>, Vec<_>) = blind.partition(|image| image.has_evidence());
+        let mut files = marked.iter().map(|image| image.original).collect_vec();
+        for &(id, _) in &findings.strays {
+            files.extend(self.index.copy(id)?.map(|copy| copy.original));
+        }
+        if count_before == 0 {
+            files.extend(unmarked.iter().map(|image| image.original).take(LOOK_ALIKES_MAX));
+        }
+        for file in files {
+            if !self.is_loaded(file)
+                && let Some(original) = self.open(self.archive.id_of(file)?, file)
+            {
+                self.loaded.push(original);
+            }
+        }
+        Ok(self.loaded.len() > count_before)
+    }
+
+    /// Searches for the archive's candidates one by one, and keeps those that have a watermark.
+    fn try_candidates(&mut self, tracer: &mut Tracer<'_, I>) -> Result<Candidates, I::Error> {
+        let mut failures = 0;
+        for candidate in candidates(self.archive, self.query.suspect.features()) {
+            let is_named = tracer.has_name();
+            let is_guess = !is_named && failures < GUESSES;
+            if tracer.is_done() || !(candidate.is_clear() || is_guess) {
+                continue;
+            }
+            if tracer.explains_most(&candidate.location.points) {
+                continue;
+            }
+            for file in self.archive.originals_of(candidate.id)? {
+                if failures >= if is_named { FURTHER_FAILURES_MAX } else { FAILURES_MAX } {
+                    return Ok(Candidates::Left);
+                }
+                if self.is_loaded(file) {
+                    continue;
+                }
+                let Some(original) = self.open(candidate.id, file) else { continue };
+                if tracer.try_original(Arc::clone(&original))? {
+                    self.loaded.push(original);
+                } else {
+                    failures += 1;
+                }
+            }
+        }
+        Ok(Candidates::Tried)
+    }
+}

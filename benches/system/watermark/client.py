@@ -1,13 +1,11 @@
-"""Marks and traces over HTTP, and traces as the sender does, with the command."""
+"""Marks and traces over HTTP."""
 
 import base64
 import contextlib
 import dataclasses
 import http.client
 import json
-import os
 import pathlib
-import subprocess
 import time
 
 import images
@@ -15,8 +13,6 @@ import images
 BOUNDARY = b"8c1f0b6e5d7a4392b0f4e6a1c3d59727"
 BUSY = (429, 503)
 ATTEMPTS_MAX = 5
-# The exit code of a trace that names nobody.
-NOT_TRACED = 3
 # The recipients of each photo. Forgers try to frame the last one.
 RECIPIENTS = [f"r{number}" for number in range(11)] + ["bob"]
 
@@ -89,28 +85,9 @@ class Client:
         file = original.read_bytes()
         return [self.mark(file, recipient) for recipient in recipients]
 
-    def trace(self, file, originals=()):
+    def trace(self, file, originals=(), is_blind=False):
         fields = [("file", file), *(("original", path.read_bytes()) for path in originals)]
-        return self.post("/api/v1/trace", fields)
-
-    def command(self, binary, *args, file=None):
-        """Runs a command against this node, as a user who has a home directory beside it."""
-        env = {"PATH": os.environ["PATH"], "HOME": str(self.directory / "sender")}
-        line = [binary, *args, f"--servers=127.0.0.1:{self.port}"]
-        return subprocess.run(line, input=file, env=env, capture_output=True, check=False)
-
-    def mark_as_sender(self, binary, originals):
-        """Makes one more copy of each original with the command, which then knows where they are."""
-        result = self.command(binary, "mark", *originals, "--for=archive", f"--out={self.directory}/archive")
-        if result.returncode:
-            raise MarkError(f"cannot mark with the command: {result.stderr.decode()}")
-
-    def trace_as_sender(self, binary, file):
-        """Like `trace`, with a plain `stegcluster trace`."""
-        result = self.command(binary, "trace", "--json", "-", file=file)
-        if result.returncode not in (0, NOT_TRACED):
-            return 0, {"error": result.stderr.decode()}
-        return 200, json.loads(result.stdout)
+        return self.post(f"/api/v1/trace?blind={str(is_blind).lower()}", fields)
 
 
 def named(response):

@@ -77,7 +77,8 @@ def command(node, *args):
 
     before_s = cpu_s()
     line = [node.process.args[0], *args, f"--servers=127.0.0.1:{node.http_port}", "--json"]
-    result = subprocess.run(line, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
+    env = node.environment()
+    result = subprocess.run(line, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=env, check=False)
     # A trace that names nobody exits with 3.
     if result.returncode not in (0, 3):
         raise SystemExit(f"{line} failed: {result.stdout[-300:]} {result.stderr[-300:]}")

@@ -13,7 +13,7 @@ from trials import UNSOLVED, is_informed
 TITLES = {
     "blind": "blind",
     "original": "with `--original`",
-    "plain": "plain, on the sender's machine",
+    "plain": "with the node's references",
 }
 SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "collage: halves")
 # With the original, at most this share of the forgeries from small images may name the victim.

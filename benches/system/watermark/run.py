@@ -8,8 +8,8 @@
     framing      forgeries from a published thumbnail or post, and real leaks that resemble them (framing.py)
     unmarked     names from edited crops of the originals, and of unrelated photos
 
-The column `plain` is `stegcluster trace` without a flag, on the machine that has marked all originals. The others
-send one request over HTTP.
+Each trace is one request over HTTP. The column `plain` sends only the leak, so the node uses its references. The
+column `blind` uses none, and `original` sends the original in their place.
 
 The sections from `edits` to `unmarked` share one ledger, in which each photo has twelve recipients. The photos
 that --count leaves over are never marked: they surround the leaks, and serve as unrelated images.
@@ -40,6 +40,7 @@ from functools import partial
 
 import cv2
 
+import archive
 import attacks
 import browser
 import edits
@@ -149,12 +150,10 @@ class Benchmark:
         client = self.build.client
         copies = self.each((client.distribute, original, recipients) for original in originals)
         self.build.copies |= dict(zip(originals, copies, strict=True))
-        if "plain" in self.options.columns:
-            client.mark_as_sender(self.options.stegcluster, originals)
 
     def shared_build(self):
         if not self.build:
-            node = self.stack.enter_context(single_node(self.options.stegcluster))
+            node = self.stack.enter_context(archive.node_with(self.options.stegcluster, self.options.archive))
             self.build = Build(Client.of(node))
             self.distribute(self.photos, RECIPIENTS)
         return self.build
@@ -237,6 +236,7 @@ def parse_options():
     add("--seed", type=int, default=1, help="chooses photos, graphics and layouts; each run has a new key" + default)
     add("--jobs", type=int, default=os.cpu_count(), help="worker processes" + default)
     add("--side", type=int, default=1920, help="scale larger photos down to this long side" + default)
+    add("--archive", type=pathlib.Path, metavar="DIR", help="begin with the ledger that archive.py has left there")
     add("--unmarked", type=int, default=500, metavar="N", help="unmarked images" + default)
     options = parser.parse_args()
     if options.count < 2:

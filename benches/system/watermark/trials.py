@@ -110,10 +110,9 @@ def judge(section, case, source, column, status, response):
     )  # fmt: skip
 
 
-def trace(options, client, column, file, originals):
-    if column == "plain":
-        return client.trace_as_sender(options.stegcluster, file)
-    return client.trace(file, originals if is_informed(column) else ())
+def trace(client, column, file, originals):
+    # Only the column `plain` uses the node's references.
+    return client.trace(file, originals if column == "original" else (), is_blind=column != "plain")
 
 
 def run(options, section, build, source, cases):
@@ -129,6 +128,6 @@ def run(options, section, build, source, cases):
         for column in options.columns:
             if is_informed(column) and not case.originals:
                 continue
-            status, response = failure or trace(options, build.client, column, file, case.originals)
+            status, response = failure or trace(build.client, column, file, case.originals)
             outcomes.append(judge(section, case, source, column, status, response))
     return outcomes

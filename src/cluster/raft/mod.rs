@@ -70,6 +70,7 @@ use stegcluster_platform::sim::mutation::{self, Bug};
 use types::TypeConfig;
 
 use crate::detector::Suspicion;
+use crate::detector::health::Health;
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::discard_unfinished;
 use crate::ledger::membership::{IdStatus, MembershipTable};
@@ -133,6 +134,8 @@ pub struct RaftContext {
     pub statuses: PeerStatuses,
     /// The local failure detector's opinion of the leader.
     pub suspicion: Suspicion,
+    /// The node's condition, by which it accepts or refuses writes.
+    pub health: Health,
     /// The node's metrics, which Raft updates.
     pub metrics: Arc<Metrics>,
     /// The disk that `store` writes to.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use openraft::{Instant as _, ServerState};
+use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_platform::clock::{self, Instant};
 #[cfg(feature = "simulation")]
@@ -85,7 +86,9 @@ impl Consensus {
 
     /// Samples the replication progress. Returns `None` if this node is not the leader.
     fn sample(&self, reports: &BTreeMap<RaftId, HealthReport>) -> Option<(Term, LeaderSample)> {
-        let has_lease = self.view().has_leader;
+        // The watchdog notices a regained lease a moment later, and writes are refused until then.
+        let has_lease =
+            self.view().has_leader && self.ctx.health.condition() != NodeCondition::NoQuorum;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {

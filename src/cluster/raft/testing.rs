@@ -45,6 +45,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         links,
         statuses: Default::default(),
         suspicion: Default::default(),
+        health: Default::default(),
         metrics,
         disk: Disk::default(),
     };

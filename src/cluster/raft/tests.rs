@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::RaftLogReader as _;
 use openraft::raft::TransferLeaderRequest;
 use openraft::storage::RaftLogStorage as _;
+use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::RaftId;
 use stegcluster_config::Timings;
 use stegcluster_platform::clock;
@@ -91,4 +92,15 @@ async fn node_waits_between_campaigns_that_nobody_wins() {
     super::run_campaigns(requests, cell, timings, events, Arc::clone(&metrics)).await;
     assert_eq!(metrics.raft_campaigns_total.get(), 3);
     assert!(started.elapsed() >= Duration::from_millis(2 * 50), "{:?}", started.elapsed());
+}
+
+#[tokio::test]
+async fn leader_reports_no_commits_while_it_refuses_writes() {
+    let consensus = single_node().await;
+    let mut views = consensus.views();
+    for (condition, commits) in [(NodeCondition::NoQuorum, false), (NodeCondition::Healthy, true)] {
+        views.wait_for(|view| view.is_committing() != commits).await.unwrap();
+        consensus.ctx.health.set(condition);
+        views.wait_for(|view| view.is_committing() == commits).await.unwrap();
+    }
 }

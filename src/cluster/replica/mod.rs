@@ -365,6 +365,7 @@ impl Replica {
                 links: self.links.clone(),
                 statuses: self.statuses.clone(),
                 suspicion: self.suspicion.clone(),
+                health: self.health.clone(),
                 metrics: Arc::clone(&self.metrics),
                 disk: self.disk.clone(),
             },

@@ -240,8 +240,22 @@ impl<'a> Draft<'a> {
         (request_ms - response_ms) / 2.0
     }
 
+    /// Drops all that the old leader did from its next injected fault on. That fault has a later
+    /// term, so the node had returned before it.
+    fn forget_next_fault(&mut self) {
+        let Self { old_leader, old_term, .. } = *self;
+        let is_next_fault = |it: &&Sighting<'a>| {
+            it.term > old_term && matches!(it.fact, Fact::Fault { node, .. } if node == old_leader)
+        };
+        let next_fault = self.merged.sightings.iter().find(is_next_fault);
+        let Some(next_ms) = next_fault.map(|it| it.at_ms) else { return };
+        self.merged.starts.retain(|(node, at_ms)| *node != old_leader || *at_ms < next_ms);
+        self.merged.sightings.retain(|it| it.node != old_leader || it.at_ms < next_ms);
+    }
+
     /// `acks_ms` is `None` without a probe.
     fn finish(mut self, fault: Fault<'a>, acks_ms: Option<&[f64]>) -> Timeline {
+        self.forget_next_fault();
         let Self { old_leader, old_term, .. } = self;
         let origin_ms = fault.at_ms;
         let gaps = gaps(acks_ms.unwrap_or_default(), origin_ms);
@@ -496,7 +510,9 @@ impl<'a> Draft<'a> {
         let since_ms = restart_ms.unwrap_or(fault.at_ms);
         let mut own =
             self.merged.sightings.iter().filter(|it| it.node == node && it.at_ms >= since_ms);
-        if let Some(it) = own.clone().find(|it| *it.fact == Fact::Restored) {
+        // An operator may also restore a node that has no fault.
+        let is_restorable = restart_ms.is_none() && fault.cause != Cause::Transfer;
+        if is_restorable && let Some(it) = own.clone().find(|it| *it.fact == Fact::Restored) {
             self.happenings.push((it.at_ms, Happening::Restoration { node }));
         }
         let caught_up = own.find(|it| *it.fact == Fact::CaughtUp && it.term > self.old_term)?;

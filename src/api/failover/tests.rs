@@ -275,6 +275,27 @@ fn what_happened_long_before_or_after_changes_no_time() {
 }
 
 #[test]
+fn later_fault_of_the_old_leader_adds_no_step() {
+    let push = |history: &mut AlignedHistory, at_ms: f64, fact| {
+        let observation = Observation { at_ms: at_ms - history.started_ms, term: 2, fact };
+        history.history.observations.push(observation);
+    };
+    let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap();
+    let mut histories = crash(0.0, 0.0);
+    push(&mut histories[0], 4000.0, Fact::Restored);
+    push(&mut histories[0], 5000.0, injected(FaultAction::Isolate));
+    push(&mut histories[0], 6000.0, Fact::Restored);
+    assert_eq!(Timeline::of_election(2, &histories).unwrap(), expected);
+
+    // The second crash has taken the history of the first return with it.
+    push(&mut histories[1], 7000.0, injected(FaultAction::Crash));
+    histories[0] = history("n1", 7100.0, 0.0, vec![(7200.0, 2, Fact::CaughtUp)]);
+    let timeline = Timeline::of_election(2, &histories).unwrap();
+    assert_eq!(timeline.times, Times { caught_up_ms: None, ..expected.times });
+    assert_eq!(labels(&timeline).last(), Some(&"n2 commits its first entry"));
+}
+
+#[test]
 fn longer_pause_after_the_election_counts_and_both_are_shown() {
     let timeline = timeline(&crash(0.0, 0.0), &[99.0, 116.0, 120.0, 150.0]);
     let expected = [Pause { from_ms: -1.0, to_ms: 16.0 }, Pause { from_ms: 20.0, to_ms: 50.0 }];

@@ -22,6 +22,7 @@ use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
+use stegcluster_server::node::restart::REQUESTED_CRASH;
 use stegcluster_server::node::signals;
 
 use crate::exit;
@@ -105,8 +106,8 @@ pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
         if started.elapsed() > BACKOFF_RESET_AFTER {
             backoff = BACKOFF_MIN;
         }
-        if code == exit::RESTART {
-            // A requested restart is not a crash, so reset the backoff.
+        if code == exit::RESTART || status.signal() == Some(REQUESTED_CRASH.as_raw()) {
+            // The node was well enough to take the request, so it needs no backoff.
             tracing::info!(attempt, "the node stopped for a restart; starting it again");
             backoff = BACKOFF_MIN;
         } else {

@@ -50,6 +50,20 @@ fn supervisor_restarts_a_node_whose_binary_was_replaced() {
 }
 
 #[test]
+fn supervisor_backs_off_only_after_a_crash_that_nobody_has_requested() {
+    let cluster = Cluster::formed(1, &["supervise=true"]);
+    let node = &cluster.nodes[0];
+    let count = |text| node.log().matches(text).count();
+    for _ in 0..3 {
+        assert_restarts(&cluster, r#"{"action":"crash"}"#);
+    }
+    assert_eq!((count("stopped for a restart"), count("the node exited")), (3, 0));
+    kill_process(child_of(node.pid()).unwrap(), Signal::KILL).unwrap();
+    cluster.wait_for_log(0, "the node exited");
+    cluster.wait_healthy();
+}
+
+#[test]
 fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
     let mut cluster = Cluster::configured(1, &[]);
     fs::remove_file(start_from_link(&mut cluster)).unwrap();

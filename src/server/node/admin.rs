@@ -30,7 +30,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_platform::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
-use super::restart::{RestartMethod, RestartRequest, reexec_after};
+use super::restart::{REQUESTED_CRASH, RestartMethod, RestartRequest, reexec_after};
 use super::scrub::Scrubber;
 use super::{histories, setup};
 use crate::http::PauseGate;
@@ -426,7 +426,13 @@ impl AdminExecutor {
             ProcessFault::Crash(RestartMethod::InPlace { downtime }) => {
                 return Err(reexec_after(downtime));
             }
-            ProcessFault::Crash(RestartMethod::External) => kill_process(getpid(), Signal::KILL)?,
+            ProcessFault::Crash(RestartMethod::External) => {
+                if self.replica.config.settings.supervise {
+                    kill_process(getpid(), REQUESTED_CRASH)?;
+                }
+                // A process may have inherited that it ignores the other signal.
+                kill_process(getpid(), Signal::KILL)?;
+            }
             ProcessFault::Term(restart) => {
                 self.restart.get_or_init(|| restart);
                 kill_process(getpid(), Signal::TERM)?;

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use rustix::process::Signal;
 use stegcluster_api::shell_word;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::resolve::RESTART_VARIABLE;
@@ -17,6 +18,10 @@ use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable;
 use stegcluster_platform::local_node::{LocalNode, ProcessKind, announced};
+
+/// The signal with which a supervised node ends itself in an injected crash. It has no handler, so
+/// the kernel treats it like SIGKILL. But the supervisor can tell it from a real crash.
+pub const REQUESTED_CRASH: Signal = Signal::USR2;
 
 /// Who starts a node again after an injected fault has stopped it.
 #[derive(Debug, Clone, Copy)]

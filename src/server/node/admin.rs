@@ -102,7 +102,7 @@ pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
     routes.raw(ADMIN_ROUTE, Access::Members, move |envelope, body| async move {
         let ((op, by), _share) = body.json::<ForwardedRequest>(Access::Members, &envelope).await?;
         // Never forward twice: misconfigured nodes could form a loop.
-        let result = if op.node() == Some(&me) {
+        let result = if op.node().or(op.successor()) == Some(&me) {
             tracing::info!(peer = %envelope.from, "received an admin request for this node");
             operator.execute(op, by).await
         } else {
@@ -297,9 +297,9 @@ impl AdminExecutor {
         let request = serde_json::to_string(&op).unwrap_or_default();
         let by_name = by.as_ref().map(TokenName::as_str);
         tracing::info!(request, by = by_name, "executing an admin request");
-        let other = op.node().filter(|node| **node != replica.config.id);
+        let other = self.executor_of(&op).filter(|node| **node != replica.config.id);
         let result = match (&op, other) {
-            (_, Some(node)) => self.run_on_node(node, &(&op, &by)).await,
+            (_, Some(node)) => self.run_on_node(node, &op, &by).await,
             (AdminOp::Fail(request), None) => self.inject_fault(request).await,
             (AdminOp::Restore(_), None) => {
                 self.restore();
@@ -323,11 +323,29 @@ impl AdminExecutor {
         let _ = reply.send(result);
     }
 
-    /// Forwards an admin request to its target node.
-    async fn run_on_node(&self, node: &NodeName, request: &impl serde::Serialize) -> AdminResult {
+    /// Returns the node that must execute `op`, unless any member can.
+    fn executor_of<'a>(&self, op: &'a AdminOp) -> Option<&'a NodeName> {
+        let gate = self.replica.links.faults();
+        let view = self.replica.views.borrow();
+        // A node with a cut link may neither know the leader nor reach it. The successor must do both.
+        let has_cut_link = view.members.iter().any(|member| gate.dropped(&member.name).is_some());
+        if has_cut_link { op.node().or(op.successor()) } else { op.node() }
+    }
+
+    /// Forwards an admin request to the node that must execute it.
+    async fn run_on_node(
+        &self,
+        node: &NodeName,
+        op: &AdminOp,
+        by: &Option<TokenName>,
+    ) -> AdminResult {
         let IsolatedPeer { name, raft_addr } = self.target(node)?;
         let link = self.replica.links.to_node(&name, raft_addr, Lane::Admin);
-        let outcome = forward(&link, &name, ADMIN_ROUTE, request, ADMIN_TIMEOUT).await?;
+        let timeout = match op.successor() {
+            Some(_) => ADMIN_TIMEOUT + TRANSFER_TIMEOUT,
+            None => ADMIN_TIMEOUT,
+        };
+        let outcome = forward(&link, &name, ADMIN_ROUTE, &(op, by), timeout).await?;
         Ok(AdminOutcome { by: Some(name), ..outcome })
     }
 

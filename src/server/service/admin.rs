@@ -34,6 +34,11 @@ impl AdminOp {
             }
         }
     }
+
+    /// Returns the node that should lead, if the request names one.
+    pub fn successor(&self) -> Option<&NodeName> {
+        if let Self::TransferLeader(request) = self { request.to.as_ref() } else { None }
+    }
 }
 
 /// The result of an operation.

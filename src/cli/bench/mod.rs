@@ -136,7 +136,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
-    report_file.write(|| run_report::bench::html(&report, &totals.slices()))?;
+    report_file.write(|| run_report::bench::html(&report, &totals.slices(), !args.no_retry))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }

@@ -19,8 +19,9 @@ const SAME_FAULT_S_MAX: f64 = 1.0;
 /// The title of the page.
 pub const TITLE: &str = "Load test";
 
-/// Returns the page. `slices` has the buckets of the chart.
-pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
+/// Returns the page. `slices` has the buckets of the chart. `has_retries` is false if each request
+/// had only one attempt.
+pub fn html(report: &BenchReport, slices: &[TimeBucket], has_retries: bool) -> String {
     let failed = report.counts.failed;
     let verdict = match (failed, report.requests) {
         (_, 0) => "no request was completed".to_owned(),
@@ -82,7 +83,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
             verdict nor the exit code.",
         chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
         results: html! { (incident_table(&incidents)) (nodes(report)) },
-        details: details(report),
+        details: details(report, has_retries),
     };
     page.html()
 }
@@ -174,7 +175,18 @@ fn incident_table(incidents: &[Incident]) -> Markup {
     }
 }
 
-fn details(report: &BenchReport) -> Markup {
+fn details(report: &BenchReport, has_retries: bool) -> Markup {
+    let (failed, median) = if has_retries {
+        (
+            "The request got no successful response, even after its retries on other nodes.",
+            "The median. Half of the successful requests took at most this long, with their retries.",
+        )
+    } else {
+        (
+            "The request got no successful response. Each request was sent only once.",
+            "The median. Half of the successful requests took at most this long.",
+        )
+    };
     let failures =
         report.failures.iter().map(|(cause, times)| vec![times.to_string(), cause.clone()]);
     let timelines = report.leader_changes.iter().filter_map(|it| {
@@ -188,8 +200,8 @@ fn details(report: &BenchReport) -> Markup {
         }
         h2 { "How to read the figures" }
         (facts(None, &[
-            ("Failed", "The request got no successful response, even after its retries on other nodes."),
-            ("Latency p50", "The median. Half of the successful requests took at most this long, with their retries."),
+            ("Failed", failed),
+            ("Latency p50", median),
             ("Latency p99", "All but one in a hundred took at most this long."),
             ("Longest gap", "The longest time in which no request succeeded."),
             ("First commit", "From the fault until the new leader had stored its first entry on a majority of the nodes. A client may wait longer."),
@@ -217,6 +229,13 @@ mod tests {
     }
 
     #[test]
+    fn page_mentions_retries_only_if_the_run_had_them() {
+        for has_retries in [true, false] {
+            assert_eq!(html(&report(9.0), &[], has_retries).contains("retr"), has_retries);
+        }
+    }
+
+    #[test]
     fn page_has_the_verdict_the_leaders_and_no_foreign_markup() {
         let change = |t_s, leader: &str| LeaderChangeReport {
             t_s,
@@ -229,14 +248,17 @@ mod tests {
         run.counts.failed = 45;
         run.counts.ok = 4455;
         run.failures.insert("<script>".to_owned(), 45);
-        let page = html(&run, &[]);
+        let page = html(&run, &[], true);
         for part in
             ["45 of 4500 requests failed", "(1.00 %)</td><td>NOT MET", "n2 leads", "was due"]
         {
             assert!(page.contains(part), "{part}: {page}");
         }
-        let behind =
-            html(&BenchReport { fell_behind: true, rate_rps: Some(15.0), ..report(9.0) }, &[]);
+        let behind = html(
+            &BenchReport { fell_behind: true, rate_rps: Some(15.0), ..report(9.0) },
+            &[],
+            true,
+        );
         assert!(behind.contains("fell behind") && !behind.contains("class=\"good\""), "{behind}");
         assert!(!page.contains("n1 leads") && !page.contains("<script>"), "{page}");
     }

@@ -97,6 +97,9 @@ pub struct Problem {
     /// method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cover_size_needed: Option<CoverSize>,
+    /// With `no_payload`: the format version of a secret that only a newer release can extract.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload_version: Option<u8>,
     /// If this node is not the leader or has no quorum: the leader, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_leader: Option<NodeName>,

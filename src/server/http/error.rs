@@ -380,6 +380,9 @@ pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
         HttpError::Service(ServiceError::Submit(SubmitError::NoQuorum { leader, .. })) => {
             problem.current_leader.clone_from(leader);
         }
+        HttpError::Service(ServiceError::Stego(StegoError::UnsupportedVersion { version })) => {
+            problem.payload_version = Some(*version);
+        }
         HttpError::Service(ServiceError::Watermark(error)) => problem.remedy = error.remedy(),
         HttpError::NotLeader { leader, address } => {
             problem.current_leader.clone_from(leader);
@@ -542,6 +545,14 @@ mod tests {
         assert_eq!((problem.needed_bytes, problem.available_bytes), (Some(70), Some(50)));
         assert_eq!(problem.fits.unwrap()[0].capacity_bytes, 99);
         assert_eq!(problem.cover_size_needed, Some(CoverSize { width: 40, height: 30 }));
+    }
+
+    #[tokio::test]
+    async fn only_a_newer_payload_has_a_version() {
+        let newer = StegoError::UnsupportedVersion { version: 9 };
+        for (error, version) in [(newer, Some(9)), (StegoError::NoPayload, None)] {
+            assert_eq!(problem(HttpError::Service(error.into())).await.payload_version, version);
+        }
     }
 
     #[tokio::test]

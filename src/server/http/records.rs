@@ -52,6 +52,10 @@ pub struct PageQuery {
     /// at most 20,000 records, so follow `next` even if the page is empty.
     #[param(max_length = 256)]
     q: Option<String>,
+    /// Like `q`, but searches only the recipients. Case, accents and the order of the words do not
+    /// matter.
+    #[param(max_length = 256)]
+    name: Option<String>,
 }
 
 /// The query of routes whose only parameter is `consistency`.
@@ -83,13 +87,21 @@ pub async fn page(service: Service, query: PageQuery) -> HttpResult {
     if !(1..=RECORDS_PAGE_MAX).contains(&limit) {
         return Err(HttpError::BadRequest(format!("limit must be 1 to {RECORDS_PAGE_MAX}")));
     }
-    let text = query.q.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
-    if text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX) {
-        return Err(HttpError::BadRequest(format!("q may have at most {SEARCH_BYTES_MAX} bytes")));
-    }
+    let text = search_text("q", query.q)?;
+    let name = search_text("name", query.name)?;
     let memory = service.reserve_page().await?;
-    let request = ListRequest { filter, text, after, limit, consistency: query.consistency };
+    let request = ListRequest { filter, text, name, after, limit, consistency: query.consistency };
     Ok(reply::json_with_guard(reply::to_json(&service.records(request).await?), memory))
+}
+
+/// Trims the `text` of the search parameter `name`. Returns `None` if it is blank.
+fn search_text(name: &str, text: Option<String>) -> Result<Option<String>, HttpError> {
+    let text = text.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+    if text.as_ref().is_some_and(|text| text.len() > SEARCH_BYTES_MAX) {
+        let cause = format!("{name} may have at most {SEARCH_BYTES_MAX} bytes");
+        return Err(HttpError::BadRequest(cause));
+    }
+    Ok(text)
 }
 
 /// Parses a query parameter. Unlike serde, names the parameter in the error.

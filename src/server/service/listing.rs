@@ -21,6 +21,8 @@ pub struct ListRequest {
     /// Matches a part of the title or the recipient, a prefix of the id or a digest, or the exact
     /// node or method. An exact id or image digest returns only that record.
     pub text: Option<String>,
+    /// Matches a part of the recipient, in any spelling.
+    pub name: Option<String>,
     /// The `next` of the previous page.
     pub after: Option<RecordId>,
     /// The page size, from 1 to [`RECORDS_PAGE_MAX`].
@@ -39,16 +41,16 @@ impl Service {
     /// [`ServiceError::RecordNotFound`] if `after` is unknown, or the read barrier or the store
     /// failed.
     pub async fn records(&self, request: ListRequest) -> Result<RecordsResponse> {
-        let ListRequest { filter, text, after, limit, consistency } = request;
+        let ListRequest { filter, text, name, after, limit, consistency } = request;
         let ledger = self.ledger_view(consistency).await?;
         let namesakes = Arc::clone(&self.inner.namesakes);
         let read = move || {
             let selection = Selection::new(&ledger, &namesakes, filter)?;
             let load = |id| ledger.get(&id)?.ok_or(ServiceError::RecordNotFound { id });
             let after = after.map(load).transpose()?;
-            let (records, next) = match text {
-                None => selection.list(after.as_ref(), limit)?,
-                Some(text) => search(&selection, &text, after, limit)?,
+            let (records, next) = match (text.as_deref(), name.as_deref()) {
+                (None, None) => selection.list(after.as_ref(), limit)?,
+                (text, name) => search(&selection, text, name, after, limit)?,
             };
             let records = records.into_iter().map(RecordView::from).collect();
             Ok(RecordsResponse { records, next, total: ledger.head()?.records, consistency })
@@ -92,24 +94,28 @@ impl<'a> Selection<'a> {
 
 fn search(
     selection: &Selection,
-    text: &str,
+    text: Option<&str>,
+    name: Option<&str>,
     mut after: Option<Record>,
     limit: usize,
 ) -> Result<CursorPage> {
     let Selection { ledger, filter, .. } = selection;
-    let exact = match (text.parse::<RecordId>(), text.parse::<Digest>()) {
-        (_, Ok(digest)) => ledger.by_stego_digest(&digest)?,
-        (Ok(id), _) => ledger.get(&id)?,
+    let name = name.map(TextQuery::new);
+    let has_name = |record: &Record| name.as_ref().is_none_or(|it| it.matches_recipient(record));
+    let exact = match text.map(|text| (text.parse::<RecordId>(), text.parse::<Digest>())) {
+        Some((_, Ok(digest))) => ledger.by_stego_digest(&digest)?,
+        Some((Ok(id), _)) => ledger.get(&id)?,
         _ => None,
     };
-    if let Some(record) = exact.filter(|record| filter.matches(record)) {
+    if let Some(record) = exact.filter(|record| filter.matches(record) && has_name(record)) {
         return Ok((if after.is_none() { vec![record] } else { Vec::new() }, None));
     }
-    let query = TextQuery::new(text);
+    let query = text.map(TextQuery::new);
+    let has_text = |record: &Record| query.as_ref().is_none_or(|it| it.matches(record));
     let mut found = Vec::new();
     for _ in 0..SEARCH_RECORDS_MAX / RECORDS_PAGE_MAX {
         let (mut page, next) = selection.list(after.as_ref(), RECORDS_PAGE_MAX)?;
-        for record in page.iter().filter(|record| query.matches(record)) {
+        for record in page.iter().filter(|record| has_name(record) && has_text(record)) {
             found.push(record.clone());
             if found.len() == limit {
                 return Ok((found, Some(record.id.clone())));
@@ -138,21 +144,28 @@ impl<'a> TextQuery<'a> {
         Self { text, folded: folded(text), name }
     }
 
-    fn matches(&self, record: &Record) -> bool {
+    fn is_in(&self, name: &str) -> bool {
+        folded(name).contains(&self.folded)
+    }
+
+    fn matches_recipient(&self, record: &Record) -> bool {
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
-        let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
-        let has_text = |name: &str| folded(name).contains(&self.folded);
         let has_name = |name: &str| {
             self.name.as_ref().is_some_and(|search| search.find_in(name) != Occurrence::Absent)
         };
+        recipient.is_some_and(|name| self.is_in(name.as_str()) || has_name(name.as_str()))
+    }
+
+    fn matches(&self, record: &Record) -> bool {
+        let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
         record.id.as_str().starts_with(self.text)
             || record.id.has_short_id(self.text)
             || record.node.as_str() == self.text
             || record.method.to_string() == self.folded
             || record.stego_sha256.to_string().starts_with(&self.folded)
             || record.cover_sha256.to_string().starts_with(&self.folded)
-            || recipient.is_some_and(|name| has_text(name.as_str()) || has_name(name.as_str()))
-            || title.is_some_and(|title| has_text(title.as_str()))
+            || self.matches_recipient(record)
+            || title.is_some_and(|title| self.is_in(title.as_str()))
     }
 }
 
@@ -229,6 +242,25 @@ mod tests {
         assert_eq!([first, list("tom", next).await.0], ["r5 r4", "r2 r1"]);
         assert_eq!(list("Tom <a@x.org>", None).await, ("r5 r1".into(), None));
         assert_eq!(list("Tom <>", None).await, ("r2".into(), None));
+    }
+
+    #[tokio::test]
+    async fn name_is_searched_only_in_the_recipients() {
+        let fixture = TestService::new();
+        for (id, name) in [("a1", "José Álvarez"), ("a2", "Ida"), ("b1", "José Álvarez <j@x.org>")]
+        {
+            let mut record = mark_record(id, name);
+            record.mark.as_mut().unwrap().title = "Jose Alvarez.jpg".parse().ok();
+            fixture.ledger.insert(record).await;
+        }
+        for (text, expected) in [(None, "b1 a1"), (Some("b"), "b1"), (Some("a2"), "")] {
+            let name = Some("Jose Alvarez".to_owned());
+            let text = text.map(str::to_owned);
+            let request = ListRequest { name, text, limit: 10, ..Default::default() };
+            let page = fixture.service.records(request).await.unwrap();
+            let ids: Vec<&str> = page.records.iter().map(|view| view.record.id.as_str()).collect();
+            assert_eq!(ids.join(" "), expected);
+        }
     }
 
     #[tokio::test]

@@ -16,6 +16,10 @@ pub struct ForgetRequest {
     /// `Name <>` the one without a mail address.
     #[serde(rename = "for")]
     pub recipient: Recipient,
+    /// True to erase nothing. The response then says what the same request would erase, and its
+    /// `complete` is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preview: bool,
 }
 
 /// What was erased, and where the name may remain.

@@ -57,7 +57,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     let timeout = SCRUB_TIMEOUT * 2;
     let client = connect(servers.ledger_cluster()?.private_admin_servers()?, timeout);
     require_quorum(&client)?;
-    let request = ForgetRequest { recipient: args.recipient };
+    let request = ForgetRequest { recipient: args.recipient, preview: false };
     let response = client.with_attempt_timeout(timeout).forget(&request);
     let response = response.context("the erasure is not confirmed")?;
     output::reserve_stdout_for_json(args.json);

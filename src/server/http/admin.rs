@@ -80,7 +80,12 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     ),
 )]
 pub async fn forget(admin: AdminRequest, request: ForgetRequest) -> HttpResult {
-    Ok(reply::ok(&admin.service.forget(request.recipient, admin.by).await?))
+    let response = if request.preview {
+        admin.service.preview_erasure(request.recipient).await?
+    } else {
+        admin.service.forget(request.recipient, admin.by).await?
+    };
+    Ok(reply::ok(&response))
 }
 
 /// Injects a fault into a node.

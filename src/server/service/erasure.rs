@@ -61,22 +61,15 @@ impl Service {
         }
     }
 
+    /// Returns what [`Self::forget`] would erase now, and changes nothing.
+    pub async fn preview_erasure(&self, name: Recipient) -> Result<ForgetResponse> {
+        self.require_lasting_ledger()?;
+        Ok(self.plan_erasure(name).await?.1)
+    }
+
     /// Commits the erasure records.
     async fn erase(&self, name: Recipient, by: &Option<TokenName>) -> Result<ForgetResponse> {
-        self.deps().ledger.barrier().await?;
-        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
-        let namesakes = Arc::clone(&self.inner.namesakes);
-        let (view, request) = (ledger.clone(), name.clone());
-        let selected = self.blocking(move || namesakes.find(&view, &request)).await?;
-        let mut people = selected.into_iter().unique_by(Recipient::person).collect_vec();
-        if people.len() > 1 {
-            let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
-            return Ok(ForgetResponse { namesakes: namesakes.collect(), ..Default::default() });
-        }
-        let erased = people.pop();
-        let scan = NameScan::new(erased.clone().unwrap_or(name));
-        let Matches { all, ids_with_name, similar } =
-            self.blocking(move || scan.run(&ledger)).await?;
+        let (all, response) = self.plan_erasure(name).await?;
         // The last erasure has a recipient. Until it is stored, a retry still finds the address.
         for erasure in batches(&all).rev() {
             let blank =
@@ -85,15 +78,36 @@ impl Service {
                 Record { method: Method::Erasure, erasure: Some(erasure), by: by.clone(), ..blank };
             self.submit(record).await?;
         }
-        let [recipients, titles] = [all.recipients, all.titles].map(|ids| ids.len() as u64);
-        Ok(ForgetResponse {
+        Ok(response)
+    }
+
+    /// Returns the fields to erase, and the response that describes them.
+    async fn plan_erasure(&self, name: Recipient) -> Result<(Erasure, ForgetResponse)> {
+        self.deps().ledger.barrier().await?;
+        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
+        let namesakes = Arc::clone(&self.inner.namesakes);
+        let (view, request) = (ledger.clone(), name.clone());
+        let selected = self.blocking(move || namesakes.find(&view, &request)).await?;
+        let mut people = selected.into_iter().unique_by(Recipient::person).collect_vec();
+        if people.len() > 1 {
+            let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
+            let response = ForgetResponse { namesakes: namesakes.collect(), ..Default::default() };
+            return Ok((Erasure::default(), response));
+        }
+        let erased = people.pop();
+        let scan = NameScan::new(erased.clone().unwrap_or(name));
+        let Matches { all, ids_with_name, similar } =
+            self.blocking(move || scan.run(&ledger)).await?;
+        let [recipients, titles] = [&all.recipients, &all.titles].map(|ids| ids.len() as u64);
+        let response = ForgetResponse {
             erased,
             recipients,
             titles,
             ids_with_name,
             similar,
             ..Default::default()
-        })
+        };
+        Ok((all, response))
     }
 }
 
@@ -215,7 +229,9 @@ mod tests {
         fixture.ledger.insert(mark_record("photo.anna", "bob")).await;
         fixture.ledger.insert(mark_record("order-anna", "anna")).await;
         for expected in [(161, 2), (0, 0)] {
+            let preview = fixture.service.preview_erasure("ANNA".parse().unwrap()).await.unwrap();
             let found = fixture.service.erase("ANNA".parse().unwrap(), &None).await.unwrap();
+            assert_eq!(preview, found);
             assert_eq!((found.recipients, found.titles), expected);
             assert_eq!(found.ids_with_name, ["order-anna".parse().unwrap()]);
         }

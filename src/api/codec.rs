@@ -7,6 +7,7 @@ use stegcluster_types::{
 };
 use utoipa::ToSchema;
 
+use crate::file_name::CopyNames;
 use crate::ident::{NodeName, RecordId};
 use crate::record::{Durability, Recipient, Record, TIME_MS_MAX, Title, is_joiner};
 
@@ -186,6 +187,9 @@ pub struct MarkResponse {
     pub checks: Vec<RobustnessCheck>,
     /// Why the watermark is weak, and what the copy lacks.
     pub warnings: Vec<Warning>,
+    /// Present if the request has the field `path`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_names: Option<CopyNames>,
     /// The watermarked image in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -49,6 +49,15 @@ impl SafeName {
     }
 }
 
+/// The two names that `stegcluster mark` may give to a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CopyNames {
+    /// For a directory with only this recipient's copies, such as `photo.jpg`.
+    pub plain: String,
+    /// For a place beside other recipients' copies, such as `photo.press.jpg`.
+    pub with_recipient: String,
+}
+
 /// Returns the name of a copy in its recipient's directory: the original's name, with an extension
 /// that suits `media_type`.
 pub fn delivered_name(original: &str, media_type: &str) -> String {

@@ -217,6 +217,15 @@ impl Title {
         let name = escape_all_invisible(path.rsplit(['/', '\\']).next()?.trim());
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].parse().ok()
     }
+
+    /// Like [`Self::from_file_name`], but keeps as many of the last directories as fit. `path` has
+    /// slashes between its components.
+    pub fn from_path(path: &str) -> Option<Self> {
+        let escaped = escape_all_invisible(path);
+        let shorter = escaped.match_indices('/').map(|(at, _)| &escaped[at + 1..]);
+        let mut endings = std::iter::once(escaped.as_str()).chain(shorter);
+        endings.find_map(|ending| ending.parse().ok()).or_else(|| Self::from_file_name(path))
+    }
 }
 
 #[cfg(test)]
@@ -281,6 +290,14 @@ mod tests {
         assert_eq!(title("C:\\in/a\u{202e}gpj.exe").unwrap(), "a\\u{202e}gpj.exe");
         assert_eq!(title(&"李".repeat(99)).unwrap(), "李".repeat(66));
         assert_eq!(title("photos/ "), None);
+    }
+
+    #[test]
+    fn long_path_loses_its_first_directories() {
+        let title = |path: &str| Title::from_path(path).map(String::from).unwrap();
+        assert_eq!(title("day\u{202e}1/a.jpg"), "day\\u{202e}1/a.jpg");
+        assert_eq!(title(&format!("{}/day1/a.jpg", "x".repeat(190))), "day1/a.jpg");
+        assert_eq!(title(&format!("day1/{}", "李".repeat(99))), "李".repeat(66));
     }
 
     #[test]

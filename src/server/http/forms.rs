@@ -85,9 +85,15 @@ pub struct MarkForm {
     file: Binary,
     /// The recipient of this copy, as one line. The ledger stores this name.
     r#for: Recipient,
-    /// Names the image in the ledger. Default: the file's name, without its directory.
+    /// Names the image in the ledger. Default: `path`, or else the file's name, without its
+    /// directory.
     #[schema(nullable = false)]
     title: Option<Title>,
+    /// The file's name with the directories that tell it from other images, such as
+    /// `day1/IMG_0001.jpg`. A JSON response then has `file_names`.
+    path: Option<String>,
+    /// Stands for the recipient in the copy's file name. Default: the recipient's name.
+    suffix: Option<String>,
     #[schema(default = CopyFormat::default, nullable = false)]
     format: Option<CopyFormat>,
     /// Fills transparent areas. By default they stay transparent.

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::codec::{
     Consistency, EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView,
 };
-use stegcluster_api::file_name::SafeName;
+use stegcluster_api::file_name::{CopyNames, SafeName, delivered_name};
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
-use stegcluster_api::record::{Durability, MarkOptions, Title};
+use stegcluster_api::record::{Durability, MarkOptions, Recipient, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
@@ -327,8 +327,14 @@ pub async fn mark(
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
     let image = fields.required("file")?;
-    let recipient = fields.parsed("for")?.ok_or_else(missing)?;
-    let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
+    let recipient: Recipient = fields.parsed("for")?.ok_or_else(missing)?;
+    let path: Option<String> = fields.parsed("path")?;
+    let suffix: Option<String> = fields.parsed("suffix")?;
+    let safe_name = SafeName::new(suffix.as_deref().unwrap_or(recipient.name()), false);
+    let title = fields
+        .parsed("title")?
+        .or_else(|| Title::from_path(path.as_ref()?))
+        .or_else(|| Title::from_file_name(file_name.as_ref()?));
     let options = MarkOptions {
         format: representation.format(fields.parsed("format")?),
         background: fields.parsed("background")?,
@@ -348,6 +354,10 @@ pub async fn mark(
             robustness,
             checks,
             warnings,
+            file_names: path.map(|path| CopyNames {
+                plain: delivered_name(&path, media_type),
+                with_recipient: safe_name.copy_name(&path, media_type),
+            }),
             image_b64: String::new(),
         };
         let json = move || reply::json_with_base64(&body, "image_b64", &file);
@@ -358,10 +368,8 @@ pub async fn mark(
     record_headers(&mut response, &service, &record.id, record.stego_sha256, Some(&receipt));
     reply::header(&mut response, "x-robustness", robustness);
     warning_header(&mut response, &warnings);
-    if let Some((name, recipient)) =
-        file_name.zip(receipt.record.mark.and_then(|mark| mark.recipient))
-    {
-        let name = SafeName::new(recipient.name(), false).copy_name(&name, media_type);
+    if let Some(name) = path.or(file_name) {
+        let name = safe_name.copy_name(&name, media_type);
         reply::header(&mut response, "content-disposition", attachment(&name));
     }
     Ok(vary(response))

@@ -306,6 +306,15 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
 }
 
 #[test]
+fn images_with_one_name_get_different_titles() {
+    let office = Office::new();
+    office.expect("mkdir day1 day2; cp kit/a.png day1; cp kit/a.png day2", 0, "");
+    let output =
+        office.expect("$S mark day1/a.png day2/a.png --for anna --json 2>/dev/null", 0, "");
+    assert_eq!(texts(&output, "/record/mark/title"), ["day1/a.png", "day2/a.png"]);
+}
+
+#[test]
 fn report_has_the_title_of_the_leaked_copy() {
     let office = Office::new();
     office.expect("$S mark kit/a.png --for anna; $S mark kit/a.png --for bob --title Board", 0, "");

@@ -8,6 +8,7 @@ mod existing;
 mod manifest;
 mod manifest_file;
 mod plan;
+mod titles;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -107,7 +108,7 @@ pub struct MarkArgs {
     /// name with its mail address. A list that can be read in two ways is rejected.
     #[arg(long, value_name = "FILE")]
     for_file: Option<PathBuf>,
-    /// Name of the image in the ledger [default: its file name]
+    /// Name of the image in the ledger [default: its file name, with its subdirectories]
     #[arg(long, value_name = "TEXT")]
     title: Option<Title>,
     /// The directory for the copies; `-` writes a single copy to standard output [default: the
@@ -148,6 +149,7 @@ struct ExistingOutput<'a> {
 /// An image that is being marked.
 struct Source<'a> {
     path: &'a Path,
+    title: Option<Title>,
     bytes: Vec<u8>,
     sha256: Digest,
     /// This is computed only if a copy was made from a file with another SHA-256.
@@ -355,7 +357,7 @@ fn targets_in<'a>(
 impl Marker<'_> {
     /// Makes the missing copies of one image. Lists those that exist, also after an error.
     fn mark(&self, path: &Path, plan: ImagePlan, messages: &mut Messages) -> Result<Processed<()>> {
-        let ImagePlan { root, content, may_be_copy, targets } = plan;
+        let ImagePlan { root, content, title, may_be_copy, targets } = plan;
         let bytes = match content {
             ImageContent::Piped(bytes) => bytes,
             ImageContent::OnDisk => files::read_image(path, FILES_BYTES_MAX)?,
@@ -365,7 +367,7 @@ impl Marker<'_> {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
         }
         let session = self.client.session();
-        let source = Source { path, bytes, sha256, pixel_digest: OnceCell::new(), session };
+        let source = Source { path, title, bytes, sha256, pixel_digest: OnceCell::new(), session };
         let mut outcomes = Vec::new();
         let result = self.delivery.recipients.iter().zip(&targets).try_for_each(|(to, target)| {
             outcomes.push(self.provide_copy(&source, &to.recipient, &root, target)?);
@@ -485,12 +487,7 @@ impl Marker<'_> {
         destination: &Destination,
     ) -> Result<CopyOutcome> {
         let MarkArgs { format, background, metadata, .. } = *self.args;
-        let title = match &self.args.title {
-            Some(title) => Some(title.clone()),
-            None if is_stdio(source.path) => None,
-            None => Title::from_file_name(&files::base_name(source.path)),
-        };
-        let title = title.as_ref();
+        let title = self.args.title.as_ref().or(source.title.as_ref());
         let request =
             MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
         let send_with_new_id = || source.session.mark(&clock::uuid_v7().into(), &request);

@@ -7,9 +7,11 @@ use anyhow::{Result, bail};
 use stegcluster_api::file_name::delivered_name;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::recipients::ListedRecipient;
+use stegcluster_api::record::Title;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_watermark::CopyOptions;
 
+use super::titles::default_titles;
 use crate::files::{self, EscapedPath as _, is_stdio};
 use crate::image::batch::{BatchImage, Job};
 use crate::output;
@@ -39,6 +41,8 @@ pub struct ImagePlan {
     /// The directory with the manifest and the recipients' directories.
     pub root: PathBuf,
     pub content: ImageContent,
+    /// The title in the ledger, unless the user has given one.
+    pub title: Option<Title>,
     /// True if the user may not have meant this file, because an earlier run may have written it.
     pub may_be_copy: bool,
     /// One for each recipient, in their order.
@@ -69,11 +73,13 @@ pub struct CopyPath {
 pub fn plan(images: Vec<BatchImage>, delivery: &Delivery) -> Result<Vec<Job<Result<ImagePlan>>>> {
     let mut roots = HashMap::new();
     let mut jobs = Vec::new();
-    for image in output::with_progress("reading the images", images.into_iter()) {
+    let titles = default_titles(&images);
+    let titled = images.into_iter().zip(titles);
+    for (image, title) in output::with_progress("reading the images", titled) {
         // One directory has one manifest, however the arguments spell it.
         let root = delivery.out.unwrap_or(input_root(&image));
         let root = roots.entry(resolved(root)).or_insert_with(|| root.to_owned());
-        jobs.push(Job { input: plan_image(&image, root, delivery), path: image.path });
+        jobs.push(Job { input: plan_image(&image, title, root, delivery), path: image.path });
     }
     check_collisions(&jobs, delivery.recipients)?;
     find_targets_among_inputs(&mut jobs);
@@ -90,7 +96,12 @@ pub fn resolved(path: &Path) -> PathBuf {
     Path::new(".").join(path).canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
-fn plan_image(image: &BatchImage, root: &Path, delivery: &Delivery) -> Result<ImagePlan> {
+fn plan_image(
+    image: &BatchImage,
+    title: Option<Title>,
+    root: &Path,
+    delivery: &Delivery,
+) -> Result<ImagePlan> {
     let path = &image.path;
     // Open the image even if --format decides the extension. A file that cannot be marked, such as
     // photo.psd, must not collide with photo.jpg and so stop the whole run.
@@ -113,6 +124,7 @@ fn plan_image(image: &BatchImage, root: &Path, delivery: &Delivery) -> Result<Im
     let is_piped = is_stdio(path) || !path.is_file();
     Ok(ImagePlan {
         root: root.to_owned(),
+        title,
         may_be_copy: image.root.is_some(),
         targets: delivery.recipients.iter().map(target).collect(),
         content: if is_piped { ImageContent::Piped(bytes) } else { ImageContent::OnDisk },

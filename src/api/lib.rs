@@ -7,6 +7,7 @@
 
 pub mod admin;
 pub mod advice;
+pub mod backup;
 pub mod cluster;
 pub mod codec;
 pub mod erasure;

@@ -7,7 +7,9 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use stegcluster_api::backup::LastBackup;
 use stegcluster_api::recipients::RecipientList;
+use stegcluster_config::datadir::LAST_BACKUP_FILE;
 use stegcluster_fixtures::{has_terminal, known_command};
 use stegcluster_stego::default_cover;
 
@@ -312,6 +314,35 @@ fn images_with_one_name_get_different_titles() {
     let output =
         office.expect("$S mark day1/a.png day2/a.png --for anna --json 2>/dev/null", 0, "");
     assert_eq!(texts(&output, "/record/mark/title"), ["day1/a.png", "day2/a.png"]);
+}
+
+#[test]
+fn node_counts_the_copies_since_the_last_backup_that_was_saved() {
+    let last_backup = |office: &Office| {
+        let last: LastBackup = office.cluster.nodes[0].client.get("/api/last-backup").unwrap().ok();
+        (last.exists, last.newer_copies)
+    };
+    let mut office = Office::new();
+    office.expect("$S mark kit/a.png --for anna; ! $S backup create --out - > /dev/full", 0, "");
+    assert_eq!(last_backup(&office), (false, 1));
+    // The second copy has a parent, and counts once all the same.
+    office.expect("$S backup create --out b; $S mark kit/a.anna.png --for bob", 0, "");
+    assert_eq!(last_backup(&office), (true, 1));
+    office.cluster.kill(0);
+    office.cluster.start(0);
+    office.cluster.wait_healthy();
+    assert_eq!(last_backup(&office), (true, 1));
+
+    // Another ledger begins, and finds the note of the first one.
+    let note_file = |office: &Office| office.cluster.nodes[0].data_dir.join(LAST_BACKUP_FILE);
+    let note = fs::read(note_file(&office)).unwrap();
+    drop(office.cluster);
+    office.cluster = Cluster::formed(1, &[]);
+    fs::write(note_file(&office), note).unwrap();
+    assert_eq!(last_backup(&office), (false, 0));
+    fs::remove_file(note_file(&office)).unwrap();
+    office.expect("$S backup restore b", 0, "");
+    assert_eq!(last_backup(&office), (true, 0));
 }
 
 #[test]

@@ -152,6 +152,16 @@ impl ImageIndex {
         self.segments.iter().map(|it| &it.watermark_ids[..]).filter(|ids| !ids.is_empty())
     }
 
+    /// Returns the number of marked copies after the first `records` records of the chain.
+    pub fn copies_after(&self, records: u64) -> u64 {
+        let count = |segment: &Arc<Segment>| {
+            // A copy with parents is in several families, and its entries are neighbours.
+            let copies = segment.families.chunk_by(|a, b| a.offset == b.offset);
+            copies.filter(|entries| segment.position(entries[0].offset) > records).count() as u64
+        };
+        self.segments.iter().filter(|it| it.head.records > records).map(count).sum()
+    }
+
     /// Returns the images for whose perceptual hash `distance` returns a number.
     pub fn near(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<NearImage> {
         let mut found = Vec::new();

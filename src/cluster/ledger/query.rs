@@ -75,6 +75,13 @@ impl Ledger {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
+    /// Returns true if `head` is the head of the hash chain, or once was.
+    pub fn contains_head(&self, head: ChainHead) -> Result<bool, StoreError> {
+        self.read(|view, state| {
+            Ok(chain::head_at(view, state.generation, head.records)? == Some(head))
+        })
+    }
+
     /// Returns the record `id` of the test run `run`, if there is one.
     pub fn test_record(&self, run: &RecordId, id: &RecordId) -> Result<Option<Record>, StoreError> {
         self.read(|view, state| test_runs::get(view, state.generation, run, id))

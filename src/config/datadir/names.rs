@@ -12,6 +12,8 @@ pub const SECRET_FILE: &str = "cluster.secret";
 pub const SETTINGS_FILE: &str = "settings.json";
 /// A copy of [`SETTINGS_FILE`]. No peer can restore a node's restrictions.
 pub const SETTINGS_COPY_FILE: &str = "settings.copy.json";
+/// The file with the ledger's head in the last backup that a client has saved.
+pub const LAST_BACKUP_FILE: &str = "last-backup.json";
 /// The database's subdirectory.
 pub const STORE_DIR: &str = "store";
 /// The subdirectory with the references of the marked images.

@@ -6,10 +6,12 @@ use stegcluster_api::admin::{
     AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
     TransferRequest, WatermarkKeysRequest,
 };
+use stegcluster_api::backup::LastBackup;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::keys::{KeysResponse, RotateKeyRequest};
+use stegcluster_api::record::ChainHead;
 use stegcluster_platform::clock;
 
 use super::bodies::json;
@@ -62,6 +64,11 @@ impl Client {
     /// [`RECORDS_PAGE_MAX`](stegcluster_api::limits::RECORDS_PAGE_MAX) records at a time.
     pub fn restore_records(&self, lines: Vec<u8>) -> ClientResult<RestoreResponse> {
         self.idempotent_admin("/admin/backup/restore", &lines)
+    }
+
+    /// Tells a member that a backup with this `head` was saved.
+    pub fn note_backup(&self, head: ChainHead) -> ClientResult<LastBackup> {
+        self.admin(None, "/admin/backup/saved", json(&head))
     }
 
     /// Adds a backup's watermark keys to the ledger.

@@ -5,10 +5,11 @@ use stegcluster_api::admin::{
     AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
     TransferRequest, WatermarkKeysRequest,
 };
+use stegcluster_api::backup::LastBackup;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::TokenName;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
-use stegcluster_api::record::Record;
+use stegcluster_api::record::{ChainHead, Record};
 
 use super::body::Upload;
 use super::error::HttpError;
@@ -47,6 +48,20 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
     let by = admin.by.as_ref().map(TokenName::as_str);
     tracing::info!(records = records.len(), by, "restoring records from a backup");
     Ok(reply::ok(&admin.service.restore(records).await?))
+}
+
+/// Tells this node that a backup of its ledger was saved.
+///
+/// The body is the field `committed` of the backup's first line.
+#[utoipa::path(
+    post, path = "/admin/backup/saved", tag = "Internal", request_body = ChainHead,
+    responses(
+        (status = 200, description = "What that backup lacks.", body = LastBackup),
+        (status = 500),
+    ),
+)]
+pub async fn backup_saved(admin: AdminRequest, head: ChainHead) -> HttpResult {
+    Ok(reply::ok(&admin.service.note_backup(head).await?))
 }
 
 /// Restores watermark keys from a backup.

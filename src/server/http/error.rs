@@ -200,6 +200,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::WrongSecret
         | ServiceError::NoSecret
         | ServiceError::SecretFileChanged { .. }
+        | ServiceError::UnknownHead
         | ServiceError::InvalidRecord(_)
         | ServiceError::WatermarkKey(_)
         | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
@@ -232,9 +233,8 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         | ServiceError::Admin(AdminError::NotReady(_) | AdminError::Stopped) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)
         }
-        ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Unconfirmed(_)) => {
-            (S::SERVICE_UNAVAILABLE, Code::Unavailable)
-        }
+        ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Unconfirmed(_))
+        | ServiceError::BackupNotNoted { .. } => (S::SERVICE_UNAVAILABLE, Code::Unavailable),
         ServiceError::Submit(
             SubmitError::NoQuorum { .. } | SubmitError::Unhealthy { .. } | SubmitError::Solo,
         ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum),

@@ -7,6 +7,7 @@ use futures_util::stream;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
+use stegcluster_api::backup::LastBackup;
 use stegcluster_api::codec::{BACKUP_SECRET, Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::{RecordId, TokenName};
@@ -20,7 +21,7 @@ use utoipa::IntoParams;
 
 use super::error::HttpError;
 use super::{ClientService, HttpResult, reply};
-use crate::service::{ListRequest, Service};
+use crate::service::{Export, ListRequest, Service};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -124,7 +125,12 @@ fn parse<T: FromStr<Err: Display>>(
 #[utoipa::path(
     get, path = "/admin/backup", tag = "Admin",
     params(ReadQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
-    responses((status = 200, description = "The ledger.", content((String = "application/jsonl"))), (status = 500)),
+    responses(
+        (status = 200, description = "The ledger.", content((String = "application/jsonl")),
+            headers(("x-secret-fingerprint" = String,
+                description = "Of the secret that seals the keys. Absent if a restore needs none."))),
+        (status = 500),
+    ),
 )]
 pub async fn export(
     service: Service,
@@ -137,11 +143,24 @@ pub async fn export(
     let too_short = || HttpError::BadRequest("X-Backup-Secret needs at least 16 bytes".into());
     let secret = headers.get(BACKUP_SECRET).map(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let secret = secret.map(|secret| secret.ok_or_else(too_short)).transpose()?;
-    let mut chunks = service.export(query.consistency, secret).await?;
+    let Export { mut chunks, needed_secret } = service.export(query.consistency, secret).await?;
     let by = by.as_ref().map(TokenName::as_str);
     tracing::info!(source = %conn.client.ip(), by, "handing out a backup");
     let chunks = stream::poll_fn(move |task| chunks.poll_recv(task));
-    Ok(reply::stream("application/jsonl", chunks, permit))
+    let mut response = reply::stream("application/jsonl", chunks, permit);
+    if let Some(fingerprint) = needed_secret {
+        reply::header(&mut response, "x-secret-fingerprint", fingerprint);
+    }
+    Ok(response)
+}
+
+/// Says how many marked copies this node's last backup lacks.
+#[utoipa::path(
+    get, path = "/api/last-backup", tag = "Internal",
+    responses((status = 200, description = "The comparison.", body = LastBackup)),
+)]
+pub async fn last_backup(service: Service) -> HttpResult {
+    Ok(reply::ok(&service.last_backup().await?))
 }
 
 /// Returns one record.

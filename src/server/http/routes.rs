@@ -86,6 +86,7 @@ fn api_routes() -> Vec<Route> {
             "api_records",
             path!("api" / "v1" / "records").and(get()).and(query()).then(records::page),
         ),
+        route("api_records", path!("api" / "last-backup").and(get()).then(records::last_backup)),
         route("api_record", record.then(records::record)),
         route("test_run", run().and(path!("records")).and(get()).and(query()).then(test_records)),
         route("test_run", run().and(path!("records" / String)).and(get()).then(test_record)),
@@ -148,6 +149,7 @@ fn admin_routes() -> Vec<Route> {
     vec![
         route("ledger", at("backup").and(export)),
         route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),
+        route("admin", below("backup", "saved").and(post()).and(json()).then(admin::backup_saved)),
         route("admin", at("faults").and(post()).and(json()).then(admin::fail)),
         route(
             "admin",

@@ -21,10 +21,17 @@ const CHUNKS_MAX: usize = 4;
 /// A chunk of an export stream.
 pub type ExportChunk = io::Result<Bytes>;
 
+/// A backup that is being written.
+pub struct Export {
+    /// Dropping this cancels the export.
+    pub chunks: mpsc::Receiver<ExportChunk>,
+    /// The fingerprint of the secret that seals the keys, unless the file is enough for a restore.
+    pub needed_secret: Option<String>,
+}
+
 impl Service {
     /// Streams a backup of this node's ledger and keys. A linearizable export first waits for the
-    /// read barrier. Dropping the receiver cancels the export.
-    /// The keys are sealed with `offered`, if the client has sent a secret.
+    /// read barrier. The keys are sealed with `offered`, if the client has sent a secret.
     ///
     /// # Errors
     /// The read barrier failed, or the keys cannot be sealed. After a later failure, the stream
@@ -33,13 +40,16 @@ impl Service {
         &self,
         consistency: Consistency,
         offered: Option<ClusterSecret>,
-    ) -> Result<mpsc::Receiver<ExportChunk>> {
+    ) -> Result<Export> {
         self.require_lasting_ledger()?;
         let ledger = self.ledger_view(consistency).await?;
-        let secret = Some(match offered {
+        let secret = match offered {
             Some(secret) => secret,
             None => self.backup_secret().await?,
-        });
+        };
+        let fingerprint = secret.fingerprint();
+        let needed_secret =
+            (fingerprint != ClusterSecret::public().fingerprint()).then_some(fingerprint);
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -47,7 +57,7 @@ impl Service {
         let indexer = self.deps().indexer.clone();
         self.deps().rt.spawn("export", async move {
             rt.produce(sender, move |send| {
-                let input = BackupInput { secret, template, indexer };
+                let input = BackupInput { secret: Some(secret), template, indexer };
                 let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
                 if let Err(error) = ledger.backup(input, &mut write) {
                     tracing::error!(cause = %error, "failed to export the ledger");
@@ -56,7 +66,7 @@ impl Service {
             })
             .await;
         });
-        Ok(chunks)
+        Ok(Export { chunks, needed_secret })
     }
 
     /// Returns the secret that seals the keys in a backup. That is the cluster's secret only if the

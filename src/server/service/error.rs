@@ -85,6 +85,12 @@ pub enum ServiceError {
          --cluster-secret-file of its own"
     )]
     SecretFileChanged { cause: String },
+    #[error("this node's ledger never had this head; make a new backup of this node")]
+    UnknownHead,
+    #[error(
+        "this node cannot remember the backup, and goes on counting from the earlier one: {cause}"
+    )]
+    BackupNotNoted { cause: String },
     #[error(transparent)]
     InvalidRecord(#[from] InvalidRecord),
     #[error(transparent)]

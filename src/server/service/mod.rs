@@ -17,6 +17,7 @@ mod error;
 mod extract;
 pub mod failover;
 mod keys;
+mod last_backup;
 mod listing;
 mod mark;
 mod missing_references;
@@ -45,6 +46,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
+pub use self::backup::Export;
 pub use self::cost::ResponseForm;
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{ProgramError, QuotaError, Result, ServiceError};

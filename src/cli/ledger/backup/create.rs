@@ -18,7 +18,7 @@ use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_platform::auth::{ClusterSecret, SecretFile, SecretText};
 
-use super::verify;
+use super::{tell_single_node, verify};
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -162,6 +162,9 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         incomplete_destination(&args.out, args.force)?
     };
     out.publish(temporary).with_context(context)?;
+    if is_complete {
+        tell_single_node(&cluster, &client, header.committed);
+    }
     let created = CreatedBackup {
         complete: is_complete,
         file: out.path().to_string_lossy(),

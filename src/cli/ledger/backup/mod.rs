@@ -6,6 +6,10 @@ mod restore;
 mod saved_head;
 mod verify;
 
+use stegcluster_api::record::ChainHead;
+use stegcluster_ops::client::Client;
+use stegcluster_ops::discovery::Cluster;
+
 use crate::exit;
 
 /// Create, verify or restore a backup of the ledger
@@ -34,5 +38,13 @@ pub fn run(args: &BackupArgs) -> anyhow::Result<exit::Code> {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::Verify(args) => Ok(verify::run(args)),
         BackupCommand::Restore(args) => restore::run(args),
+    }
+}
+
+/// Tells a single node that a backup with this `head` exists, which its dashboard then shows.
+fn tell_single_node(cluster: &Cluster, client: &Client, head: ChainHead) {
+    if cluster.best().is_some_and(|status| status.nodes.len() == 1) {
+        // Ignore errors: the file is good, and the dashboard only asks for another backup.
+        let _ = client.note_backup(head);
     }
 }

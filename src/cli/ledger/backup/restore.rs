@@ -14,7 +14,7 @@ use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
 
-use super::verify;
+use super::{tell_single_node, verify};
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -98,6 +98,9 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         format!("added at least {}; repeat the command", counted(upload.total.added, "record"))
     })?;
     bar.finish_and_clear();
+    if code == exit::OK && upload.total.head == head.hash {
+        tell_single_node(&cluster, &client, head);
+    }
     output::emit(args.json, &upload.total, |total| summary(&header, total))?;
     if upload.erased_names > 0 {
         let names = counted(upload.erased_names, "name");

@@ -1,0 +1,50 @@
+//! Remembers the last backup, so that the dashboard can say which copies it lacks.
+//!
+//! A download is no backup yet, because the client's disk may be full. So the client reports the
+//! backup's head once it has saved the file.
+
+use stegcluster_api::backup::LastBackup;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::record::ChainHead;
+use stegcluster_config::datadir::{IDENTITY_FILE, LAST_BACKUP_FILE, load_json, save_json};
+
+use super::{Result, Service, ServiceError};
+
+impl Service {
+    /// Compares this node's ledger with its last backup.
+    pub async fn last_backup(&self) -> Result<LastBackup> {
+        let file = self.deps().info.data_dir.join(LAST_BACKUP_FILE);
+        let indexer = self.deps().indexer.clone();
+        self.read(Consistency::Stale, move |ledger| {
+            // A damaged file proves no backup, and neither does one about an earlier ledger.
+            let head = match load_json::<ChainHead>(&file) {
+                Ok(Some(head)) if ledger.contains_head(head)? => Some(head),
+                Ok(_) | Err(_) => None,
+            };
+            let newer_copies =
+                indexer.update(ledger)?.copies_after(head.unwrap_or_default().records);
+            Ok(LastBackup { exists: head.is_some(), newer_copies })
+        })
+        .await
+    }
+
+    /// Notes that a client has a backup with this `head`.
+    ///
+    /// # Errors
+    /// The ledger never had this head, or the data directory cannot be written.
+    pub async fn note_backup(&self, head: ChainHead) -> Result<LastBackup> {
+        if !self.read(Consistency::Stale, move |ledger| ledger.contains_head(head)).await? {
+            return Err(ServiceError::UnknownHead);
+        }
+        let dir = self.deps().info.data_dir.clone();
+        let save = move || {
+            // In an emptied directory, this file would keep a new node from starting.
+            if !dir.join(IDENTITY_FILE).exists() {
+                return Err("the files of its data directory are missing".to_owned());
+            }
+            save_json(&dir, LAST_BACKUP_FILE, &head).map_err(|error| error.to_string())
+        };
+        self.blocking(save).await.map_err(|cause| ServiceError::BackupNotNoted { cause })?;
+        self.last_backup().await
+    }
+}

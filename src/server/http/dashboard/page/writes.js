@@ -40,6 +40,12 @@ function show() {
   byId("writes").replaceChildren(...writes.map(item));
 }
 
+/** Like `show`, and scrolls to the newest write if the window is too low for it. */
+function reveal() {
+  show();
+  byId("writes").firstChild.scrollIntoView({ block: "nearest" });
+}
+
 /** Returns the `outcome`, the `detail` and the `outlook` of a write that has failed with `error`. */
 function judge(node, error) {
   if (error.code === "no_quorum") return { outcome: Fate.UNKNOWN, detail: `${node} responded \`no_quorum\`.`, outlook: "The write may still be committed later." };
@@ -52,7 +58,7 @@ export async function sendWrite(node) {
   count += 1;
   const write = { number: count, node, id: newId(), outcome: Fate.WAITING, detail: "More than half of the nodes must store it.", reads: 0, uncommittedAt: performance.now() };
   writes = [write, ...writes].slice(0, WRITES_SHOWN);
-  show();
+  reveal();
   const headers = { "Idempotency-Key": write.id, "X-Test-Run": run, "X-Durability": "quorum" };
   const sent = performance.now();
   try {
@@ -62,7 +68,7 @@ export async function sendWrite(node) {
     Object.assign(write, judge(node, error));
     lookedAt = "";
   }
-  show();
+  reveal();
 }
 
 /** Asks a node with a quorum whether it has `write`. */

@@ -4,11 +4,11 @@
 
 import { request, newId } from "./api.js";
 import { TimeChart, saveCharts } from "./charts.js";
-import { byId, errorNote, facts, h, setText } from "./dom.js";
+import { byId, errorNote, facts, h, note, setAttr, setText } from "./dom.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { nodes, state, workingLeader } from "./state.js";
 import { reachable } from "./streams.js";
-import { millis, number, rate } from "./format.js";
+import { millis, number, plural, rate } from "./format.js";
 
 const NODE_COLORS = ["--c1", "--c2", "--c3", "--c4", "--c5", "--c6", "--c7"];
 const TICK_MS = 250;
@@ -20,7 +20,9 @@ const BACKOFF_MS = 100;
 const SECRET = new Blob([new Uint8Array(1024).map((_, i) => (i * 73) % 251)]);
 
 const form = byId("bench-form");
-const outcome = new Outcome(byId("bench-outcome"), { form, worksOnAnyNode: true });
+const outcome = new Outcome(byId("bench-outcome"), { worksOnAnyNode: true });
+/** While a run lasts, the form only prepares the next one. */
+let isRunning = false;
 
 // ---- Requests ----
 
@@ -43,18 +45,24 @@ function extract(attempt, image) {
   return post("/api/v1/extract", attempt, { body, headers: { Accept: "application/octet-stream" } });
 }
 
-/** Each takes an attempt: `{node, run, key}`. */
+async function roundtrip(attempt) {
+  const response = await embed(attempt);
+  await extract(attempt, await response.blob());
+  return response;
+}
+
+/** Each takes an attempt: `{node, run, key}`. It returns the response to its write, if it has one. */
 const WORKLOADS = {
   commit: (attempt) => post("/api/commit", attempt, { headers: writeHeaders(attempt) }),
   embed,
   extract: (attempt) => extract(attempt, attempt.run.image),
-  roundtrip: async (attempt) => extract(attempt, await (await embed(attempt)).blob()),
+  roundtrip,
 };
 
 const backOff = () => new Promise((resolve) => setTimeout(resolve, BACKOFF_MS));
 
 /**
- * Sends one request of the client `index`, and returns the node that has served it. As in `bench`, a
+ * Sends one request of the client `index`, and returns its response. As in `bench`, a
  * request that fails goes to the next node, with the same key. So it makes only one record.
  */
 async function sendWithRetries(run, index) {
@@ -64,8 +72,7 @@ async function sendWithRetries(run, index) {
     const up = reachable();
     const node = up.length ? up[(index + failures) % up.length] : state.home;
     try {
-      await WORKLOADS[run.plan.mode]({ node, run, key });
-      return node;
+      return await WORKLOADS[run.plan.mode]({ node, run, key });
     } catch (error) {
       const mayPassElsewhere = error.code === "unreachable" || [408, 429, 503].includes(error.status);
       if (!mayPassElsewhere || run.signal.aborted || performance.now() - started > RETRY_MS_MAX) throw error;
@@ -85,8 +92,8 @@ async function client(run, index) {
     if (plan.requests ? turn >= plan.requests : performance.now() - run.started >= plan.seconds * 1000) return;
     const sent = performance.now();
     try {
-      const node = await sendWithRetries(run, index);
-      run.succeeded(node, performance.now() - sent);
+      const response = await sendWithRetries(run, index);
+      run.succeeded(response, performance.now() - sent);
     } catch (error) {
       if (signal.aborted || error.name === "AbortError") return;
       run.failed += 1;
@@ -100,14 +107,15 @@ class Run {
   /** @param {AbortSignal} signal cancels the run. */
   constructor(plan, signal) {
     Object.assign(this, { id: newId(), plan, signal, started: performance.now(), last: performance.now(), leader: workingLeader() });
-    Object.assign(this, { ok: 0, failed: 0, retried: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
+    Object.assign(this, { ok: 0, unrecorded: 0, failed: 0, retried: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
   }
 
-  succeeded(node, elapsed_ms) {
+  succeeded({ node, headers }, elapsed_ms) {
     const now = performance.now();
     this.gap = Math.max(this.gap, now - this.last);
     this.last = now;
     this.ok += 1;
+    if (headers.get("x-durability") === "none") this.unrecorded += 1;
     this.times.push(elapsed_ms);
     this.recent.push(elapsed_ms);
     this.perNode[node] = (this.perNode[node] ?? 0) + 1;
@@ -152,7 +160,7 @@ function tick(run, charts, before) {
   return { t_s, ok: run.ok, failed: run.failed, perNode: { ...run.perNode } };
 }
 
-const counts = (run) => `${number(run.ok)} ok, ${number(run.failed)} failed, ${number(run.retried)} retried`;
+const counts = (run) => `${number(run.ok)} ok${run.unrecorded ? ` (${number(run.unrecorded)} without a record)` : ""}, ${number(run.failed)} failed, ${number(run.retried)} retried`;
 
 function report(run) {
   const now = performance.now();
@@ -164,13 +172,14 @@ function report(run) {
     ["Latency", `p50 ${latency(0.5)}, p95 ${latency(0.95)}, p99 ${latency(0.99)}, at most ${latency(1)}`],
     ["Longest gap", `${millis(Math.max(run.gap, now - run.last))} in which no request succeeded`],
     ["Elections", nodes().length > 1 ? number(run.elections) : null],
+    ["Load", `${run.plan.mode}, from ${plural(run.plan.clients, "client")}`],
   ]);
 }
 
 async function sendLoad({ signal, progress, show }) {
   const { mode, clients, amount, unit } = form.elements;
   const cancel = new AbortController();
-  const run = new Run({ mode: mode.value, [unit.value]: Number(amount.value) }, AbortSignal.any([signal, cancel.signal]));
+  const run = new Run({ mode: mode.value, clients: Number(clients.value), [unit.value]: Number(amount.value) }, AbortSignal.any([signal, cancel.signal]));
   try {
     progress("Starting…");
     if (run.plan.mode === "extract") run.image = await (await embed({ node: reachable()[0], run, key: newId() })).blob();
@@ -185,22 +194,33 @@ async function sendLoad({ signal, progress, show }) {
       before = tick(run, charts, before);
       setText(live, counts(run));
     }, TICK_MS);
-    await Promise.all(Array.from({ length: Number(clients.value) }, (_, index) => client(run, index)));
+    await Promise.all(Array.from({ length: run.plan.clients }, (_, index) => client(run, index)));
     clearInterval(timer);
     signal.throwIfAborted();
     // The rate of a short rest would be far too high or too low.
     if (!before.t_s || performance.now() - run.started - before.t_s * 1000 > TICK_MS / 2) tick(run, charts, before);
     const save = h("button", { type: "button", id: "charts-save", click: () => saveCharts(Object.values(charts), "stegcluster-load.png") }, "Save the charts");
     const failure = run.lastError && errorNote(`complete ${number(run.failed)} of the requests`, run.lastError);
-    show(resultHead(cancel.signal.aborted ? "Cancelled" : "Done", save), failure, report(run), ...pictures);
+    const unrecorded = run.unrecorded && note("warn", `${plural(run.unrecorded, "embed")} made no record, because a node had no quorum, or had reached its limit for visitors.`);
+    show(resultHead(cancel.signal.aborted ? "Cancelled" : "Done", save), failure, unrecorded, report(run), ...pictures);
   } finally {
     // Ignore errors: the run then expires.
     request(`/api/test-runs/${run.id}/end`, { node: state.primary, method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
   }
 }
 
+function setRunning(value) {
+  isRunning = value;
+  setAttr(byId("bench-start"), "aria-disabled", value);
+}
+
 export function startLoad() {
-  onSubmit(form, () => outcome.run("start the load", sendLoad));
+  onSubmit(form, () => {
+    if (isRunning) return;
+    setRunning(true);
+    outcome.run("start the load", sendLoad).then(() => setRunning(false));
+  });
+  form.addEventListener("input", () => isRunning || outcome.clear());
   form.elements.unit.addEventListener("change", () => {
     form.elements.amount.value = form.elements.unit.value === "seconds" ? 15 : 200;
   });

@@ -30,8 +30,7 @@ async function preview(blob, type) {
  * file, which would destroy it.
  */
 async function advise(error) {
-  const isOfNewerVersion = /upgrade stegcluster/i.test(error.message);
-  if (error.code === "no_payload" && !isOfNewerVersion) throw new Error(`${notFoundAdvice(form.elements.passphrase.value !== "")} If this image is a marked copy, the Trace view reads its watermark.`);
+  if (error.code === "no_payload" && error.details.payload_version === undefined) throw new Error(`${notFoundAdvice(form.elements.passphrase.value !== "")} If this image is a marked copy, the Trace view reads its watermark.`);
   if (error.code === "not_an_image") throw new Error((await wrappedImageAdvice(stego.file)) ?? `This file is not an image, or it is incomplete. ${SEND_AGAIN}`);
   throw withPlainSizes(error);
 }

@@ -83,7 +83,7 @@ function findings(response) {
 /**
  * Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that.
  */
-function overview(all, { ledger_empty }) {
+function overview(all, { ledger_empty, match }) {
   if (ledger_empty) return { heading: "The ledger is empty", explanation: "This cluster has no record of any copy. Check that this is the right cluster and data directory, or restore a backup." };
   if (!all.length) {
     const advice = shown.sent.length ? "If" : "Add your unmarked original. If";
@@ -92,7 +92,9 @@ function overview(all, { ledger_empty }) {
   const traced = all.filter((finding) => namesIn(finding).length).length;
   if (!traced) return { heading: "Nobody is named", explanation: "" };
   const others = all.length > traced ? `, ${plural(all.length - traced, "other finding")}` : "";
-  return { heading: `${plural(traced, "image")} traced${others}`, explanation: "A name says whose watermark an image has, not who leaked it." };
+  // For any other file, each card has the node's words for this.
+  const explanation = match === "exact" ? "A name says whose watermark an image has, not who leaked it." : "";
+  return { heading: `${plural(traced, "image")} traced${others}`, explanation };
 }
 
 function result(response, notes) {
@@ -116,8 +118,9 @@ function result(response, notes) {
 // ---- The card of one image ----
 
 function card(finding, response) {
-  const { images, records, leads } = finding;
+  const { images, records } = finding;
   const isProved = records.length > 0;
+  const leads = finding.leads.filter(({ kind }) => kind !== "original" || verdictOn(finding) !== LEAD_VERDICTS.original);
   const head = h("div", {}, h("h3", {}, titleOf(finding)), h("h4", { class: `verdict ${isProved ? "good" : "warn"}` }, verdictOn(finding)));
   return h(
     "article",
@@ -147,7 +150,8 @@ function verdictOn(finding) {
   if (records.length) return "Created by this cluster, without a recipient";
   const kind = Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
   if (kind) return LEAD_VERDICTS[kind];
-  return images.length ? "This is one of your images, but no recipient’s watermark could be read" : "Only similar to a known image";
+  // The node's lead below says why.
+  return images.length ? "Recognised, but without a name" : "Only similar to a known image";
 }
 
 /** Returns what a reader must know before acting on the names: their records, and the limits. */
@@ -160,11 +164,11 @@ function evidence({ images, records }, response) {
     h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
     ...(isExact ? [] : [...new Set(images.flatMap((image) => image.proves ?? []))].map((text) => h("p", { class: "proves" }, sentence(text)))),
     ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
-    ...(isExact && records.length === 1 ? [] : images.flatMap(limits)),
+    ...(isExact && records.length === 1 ? [] : [...new Set(images.flatMap(limits))].map((text) => note("warn", text))),
   ];
 }
 
-/** Returns a warning for each reason to doubt the names of an image. */
+/** Returns a sentence for each reason to doubt the names of an image. */
 function limits({ scores, detection, similarity }) {
   const isBlind = detection === "blind";
   // The periodic pattern can be forged, so say what a name is worth without it.
@@ -180,7 +184,7 @@ function limits({ scores, detection, similarity }) {
   } else if (isBlind && shown.sent.length) {
     texts.push("It was not compared with its original, which was not among those given.");
   }
-  return texts.map((text) => note("warn", text));
+  return texts;
 }
 
 /** Describes a record. If its parent is one of `named`, says that it was marked again. */
@@ -199,9 +203,10 @@ function recordItem(record, what) {
 /** @param {boolean} isBesideName true if somebody is named for the same image. */
 function leadItem({ kind, message, mark, record }, isBesideName) {
   const explanation = h("p", { class: "note" }, sentence(message), ...(mark && !record ? [" Watermark ", code(mark)] : []));
-  const label = `${isBesideName ? "Also in this image. " : ""}${kind === "forgery" ? "Mismatch, not proof" : "Lead, not proof"}`;
+  // Without a name, the card's heading says this.
+  const label = isBesideName ? `Also in this image. ${kind === "forgery" ? "Mismatch" : "Lead"}, not proof` : null;
   // The record of a similar image stands only for that image, so its recipient is not shown.
-  if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, isBesideName ? h("strong", {}, label) : null, explanation));
+  if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, h("strong", {}, label), explanation));
   const name = nameOf(record.mark);
   const subject = kind === "forgery" ? `No evidence against the recipient: the watermark of the copy for ${name} is in a different image, so somebody may have copied it there` : `Unconfirmed: the copy for ${name}`;
   const line = recordLine(label, subject, record);
@@ -282,7 +287,14 @@ function partFigure({ width, height, view: { corners } }, file) {
 
 export function startTrace() {
   const start = () => outcome.run("trace the image", trace);
-  form.addEventListener("input", () => upload.file && start());
+  let leak = null;
+  form.addEventListener("input", () => {
+    // Originals belong to their leak. Only those that were added before any leak stay.
+    const hasStaleOriginals = leak !== null && leak !== upload.file && originals.file !== null;
+    leak = upload.file;
+    if (hasStaleOriginals) originals.set([]);
+    else if (leak) start();
+  });
   onSubmit(form, () => (upload.file ? start() : outcome.reject("Choose an image first.", form.elements.file)));
   // A leak is often a screenshot, so it may be pasted anywhere. A drop zone with the focus takes it
   // itself.

@@ -72,14 +72,14 @@ export async function startLocalCluster(flags = []) {
 }
 
 export class Cluster {
-  static async start(count, { only = count, flags = [], hosts = [] } = {}) {
+  static async start(count, { only = count, flags = [], hosts = [], prefix = "n" } = {}) {
     if (!BINARY) throw new Error("STEGCLUSTER names the binary to test");
     const cluster = new Cluster();
     cluster.dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
     cluster.flags = flags;
     const ports = await freePorts(count * 2);
     cluster.nodes = new Map(
-      Array.from({ length: count }, (_, i) => [`n${i + 1}`, { host: hosts[i] ?? "127.0.0.1", port: ports[2 * i], raft: ports[2 * i + 1], process: null }]),
+      Array.from({ length: count }, (_, i) => [`${prefix}${i + 1}`, { host: hosts[i] ?? "127.0.0.1", port: ports[2 * i], raft: ports[2 * i + 1], process: null }]),
     );
     const lines = [...cluster.nodes].map(([id, { host, port, raft }]) => `  ${id}: {address: "${host}:${port}", raft: "${host}:${raft}"}`);
     await writeFile(path.join(cluster.dir, "cluster.yaml"), `cluster: browser-test\nnodes:\n${lines.join("\n")}\ndata_dir: ${cluster.dir}/{id}\n`);

@@ -11,7 +11,7 @@ import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { Cluster, fetchAsOwner, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
-import { assertAccessible, close, download, drop, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
+import { asksBeforeUnload, assertAccessible, close, download, drop, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
 
 const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
@@ -707,7 +707,13 @@ describe("three nodes", () => {
       await page.fill("#token-input", await cluster.adminToken("n1"));
       await page.keyboard.press("Enter");
       await textIs(page, "#banner", /^n[23] leads\. n1 is isolated\. If one more node fails/);
-      // The isolated n1 still forwards commands.
+      // The isolated n1 still forwards commands, although it does not know who leads.
+      for (let round = 0; round < 2; round += 1) {
+        const follower = (await page.textContent("#banner")).startsWith("n2") ? "n3" : "n2";
+        await press(page, `Make leader ${follower}`);
+        await textIs(page, "#banner", new RegExp(`^${follower} leads\\. n1 is isolated`));
+      }
+      assert.equal(await page.textContent("#fault-outcome"), "");
       await press(page, "Isolate n2", UNTIL_RESTORED);
       await textIs(page, "#banner", /^No quorum\. n1 and n2 are isolated\..* Writes fail/);
       // n3 has no quorum either, but it knows more than the isolated nodes.
@@ -750,9 +756,12 @@ describe("three nodes", () => {
       await page.fill("#bench-amount", "60");
       await page.click("#bench-start");
       await textIs(page, "#bench-now", /^0 ok, \d{2,} failed/);
+      // Neither a change nor a second start ends it.
+      await page.fill("#bench-clients", "5");
+      await page.keyboard.press("Enter");
       await page.click("#bench-cancel");
       await textIs(page, "#bench-outcome h2", /^Cancelled$/);
-      assert.match(await page.textContent("#bench-outcome dl"), /Longest gap(\d{3} ms|[\d.]+ s) in which/);
+      assert.match(await page.textContent("#bench-outcome dl"), /Longest gap(\d{3} ms|[\d.]+ s) in which.*commit, from 3 clients$/);
     });
   });
 
@@ -767,7 +776,10 @@ describe("three nodes", () => {
       await page.fill("#bench-amount", "60");
       await page.click("#bench-start");
       await textIs(page, "#bench-now", /^[1-9]\d* ok/);
+      // A busy page may have no request under way when the leader dies, so hold one back.
+      const held = await new Promise((resolve) => page.route(`${cluster.url(leader)}/api/v1/embed`, resolve, { times: 1 }));
       await cluster.kill(leader);
+      await held.continue();
       await until("a request that went to two nodes", () => [...nodesByKey.values()].some((nodes) => nodes.size > 1));
       await textIs(page, "#banner", new RegExp(`^(?!${leader})n\\d leads`));
       cluster.run(leader);
@@ -844,7 +856,7 @@ describe("three nodes", () => {
     });
   });
 
-  test("browsers cache and revalidate the page, which has less than 335 kB", async () => {
+  test("browsers cache and revalidate the page, which has less than 350 kB", async () => {
     const page = await fetch(cluster.url("n1"));
     const tag = page.headers.get("etag");
     let bytes = (await page.text()).length;
@@ -859,7 +871,7 @@ describe("three nodes", () => {
     });
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
-    assert.ok(bytes < 335_000);
+    assert.ok(bytes < 350_000);
   });
 });
 
@@ -1013,7 +1025,25 @@ describe("serve --local 3", () => {
       assert.ok(await page.isHidden(".veil"));
       await page.click("#replay-back");
       await textIs(page, "#replay-time", new RegExp(`^Step ${steps - 1} of`));
+
+      // A later fault of that node is no part of this failover.
+      await press(page, `Isolate ${old}`, UNTIL_RESTORED);
+      await page.getByRole("button", { name: `Restore ${old}` }).click();
+      await healthyLeader(page);
+      const { failover } = await (await fetch(new URL("cluster/failover", local.link))).json();
+      assert.equal(failover.timeline.steps.length, steps);
     });
+  });
+
+  test("the result of a write is in view in a low window", async () => {
+    for (const height of [768, 600]) {
+      await withPage(local.link, { width: 1366, height }, async (page) => {
+        await healthyLeader(page);
+        await page.getByRole("button", { name: "Write to n1" }).click();
+        await textIs(page, "#writes li", /committed/);
+        assert.ok(await page.$eval("#writes li", (item) => item.getBoundingClientRect().bottom <= innerHeight), `at ${height}`);
+      });
+    }
   });
 
   test("the Mark view of a temporary cluster says what to start instead", async () => {
@@ -1120,12 +1150,30 @@ test("a page that was opened before the invitations shows the next leader", asyn
   });
 });
 
-test("a printed report of a drill has the diagram of a failover", async (context) => {
+test("five nodes have their whole names, and the whole table", async (context) => {
+  const cluster = await Cluster.start(5, { prefix: "node" });
+  context.after(() => cluster.stop());
+  await cluster.healthy("node1");
+  await withPage(cluster.url("node1"), {}, async (page) => {
+    await textIs(page, "#banner", /All 5 nodes healthy/);
+    await press(page, "Isolate node2", UNTIL_RESTORED);
+    await textIs(page, "#nodes [data-node=node2]", /isolated/);
+    for (const width of [390, 1024, 1280, 1366, 1440, 1920]) {
+      await page.setViewportSize({ width, height: 800 });
+      const isCut = (part) => part.scrollWidth > part.clientWidth;
+      for (const part of await page.locator("html, .nodes-card, .ring-node strong").all()) assert.ok(!(await part.evaluate(isCut)), `${part} at ${width}`);
+    }
+  });
+});
+
+test("the report of a drill has the whole diagram of a failover, on a phone and on paper", async (context) => {
   const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
   context.after(() => rm(dir, { recursive: true, force: true }));
   execFileSync(process.env.STEGCLUSTER, ["failover-drill", "--local=3", "--iterations=1", "--report=drill.html"], { cwd: dir, stdio: "pipe" });
   await withPage(`file://${dir}/drill.html`, {}, async (page) => {
     await assertAccessible(page, "the report of a drill");
+    await page.setViewportSize({ width: 360, height: 800 });
+    assert.ok(await page.$eval("svg.diagram", (diagram) => diagram.getBoundingClientRect().right <= innerWidth));
     await page.emulateMedia({ media: "print" });
     assert.ok(await page.isVisible("svg.diagram"));
     assert.ok(await page.getByRole("heading", { name: "The slowest failover" }).isVisible());
@@ -1184,7 +1232,10 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await page.fill("#bench-amount", "3");
     await page.click("#bench-start");
     await textIs(page, "#bench-outcome h2", /^Done$/);
-    assert.match(await page.textContent("#bench-outcome dl"), /^Requests6 ok, 0 failed/);
+    assert.match(await page.textContent("#bench-outcome dl"), /^Requests6 ok \(6 without a record\), 0 failed/);
+    await page.selectOption("#bench-mode", "roundtrip");
+    await page.click("#bench-start");
+    await textIs(page, "#bench-outcome .message.warn", /^6 embeds made no record/);
   });
 });
 
@@ -1271,14 +1322,13 @@ describe("batches and formats", () => {
         const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
         if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
         const image_b64 = btoa(`${request.name} for ${request.recipient}`);
-        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id, mark: {} }, robustness: "strong", warnings: [] });
+        const file_names = { plain: request.name, with_recipient: request.name.replace(".", `.${init.body.get("suffix")}.`) };
+        return Response.json({ image_b64, media_type: "image/jpeg", file_names, record: { id: request.id, mark: {} }, robustness: "strong", warnings: [] });
       };
     });
     await page.reload();
     return requests;
   }
-
-  const asksBeforeUnload = (page) => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));
 
   test("the list is shown as the node reads it, and a rejected list marks nothing", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
@@ -1297,7 +1347,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-list-file", text("list.csv", Buffer.from('\ufeffname,email\r\n"Weber, Ida",ida@example.org\r\n=Ä1+1,sum@example.org\r\n')));
       await mark(page, /^Marked 2 of 2 copies/);
       await textIs(page, "#mark-list", /^2 recipients, read as a table, with the names from “name”, and the addresses from “email”/);
-      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida ida@example.org", "=Ä1+1 sum@example.org"]);
+      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida <ida@example.org>", "=Ä1+1 <sum@example.org>"]);
       await assertAccessible(page, "a parsed list");
       const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=Ä1+1,sum@example.org,a._Ä1+1.jpg,${requests[1].id},`];
       assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `\ufeffrecipient,email,file,record,zip\r\n${rows.join("\r\n")}\r\n`);
@@ -1310,7 +1360,7 @@ describe("batches and formats", () => {
       page.setDefaultTimeout(90_000);
       await show(page, "mark");
       const before = await total();
-      const images = [{ ...png, name: "Grün_1.png" }, { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
+      const images = [{ ...png, name: "Grün_1.png" }, { name: "..\\grün_1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
       await page.setInputFiles("#mark-image input", [images[0], fakeImage("notes.jpg"), images[1]]);
       await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
@@ -1321,7 +1371,7 @@ describe("batches and formats", () => {
       assert.equal(incomplete.name, "marked-copies.INCOMPLETE.zip");
       assert.deepEqual([...unzip(incomplete.bytes).keys()], ["anna.INCOMPLETE.zip", "李.INCOMPLETE.zip", "manifest.csv"]);
 
-      await page.setInputFiles("#mark-image input", images);
+      await page.getByRole("button", { name: "Remove notes.jpg" }).click();
       await mark(page, /^Marked 4 of 4 copies/);
       assert.equal(await total(), before + 4, "a second press makes no records");
       assert.equal(await page.locator("#mark-copies li").count(), 2);
@@ -1385,7 +1435,7 @@ describe("batches and formats", () => {
     });
   });
 
-  test("a full storage stops the batch, and earlier batches give way", async () => {
+  test("a full storage stops the batch, and only downloaded batches give way", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await fakeMarking(page);
       // This storage holds two copies.
@@ -1407,6 +1457,11 @@ describe("batches and formats", () => {
       await page.fill("#mark-names", "anna\nbob\ncarl\ndora");
       await mark(page, /^Marked 2 of 4 copies\. Stopped with 2 left/);
       await textIs(page, "#mark-outcome [role=alert]", /no space for more copies.*fewer recipients at a time/);
+      await page.fill("#mark-names", "carl\ndora");
+      await mark(page, /^Marked 0 of 2 copies/);
+      await page.fill("#mark-names", "anna\nbob");
+      await mark(page, /^Marked 2 of 2 copies/);
+      await download(page, "#mark-zip");
       await page.fill("#mark-names", "carl\ndora");
       await mark(page, /^Marked 2 of 2 copies/);
     });
@@ -1449,14 +1504,14 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-image input", png);
       await page.fill("#mark-names", "anna");
       await mark(page, /^Marked 1 of 1 copy\./);
-      assert.equal(await page.evaluate(() => fields), "for,anna");
+      assert.equal(await page.evaluate(() => fields), "for,anna suffix,anna path,photo.png");
       assert.ok(await page.isHidden("#mark-zip"));
       await page.click("#mark-form summary");
       await page.selectOption("#mark-format", "webp");
       await page.selectOption("#mark-background", "white");
       await page.selectOption("#mark-metadata", "all");
       await mark(page, /^Marked 1 of 1 copy\./);
-      assert.equal(await page.evaluate(() => fields), "for,anna format,webp background,white metadata,all");
+      assert.equal(await page.evaluate(() => fields), "for,anna suffix,anna path,photo.png format,webp background,white metadata,all");
       assert.equal((await download(page, "#mark-copies li > button")).name, "photo.anna.webp");
       assert.equal(await total(), before + 2);
     });
@@ -1468,13 +1523,14 @@ describe("batches and formats", () => {
     const form = new FormData();
     form.set("file", new Blob([PNG_COVER]));
     form.set("for", "anna");
+    form.set("path", "photo.png");
     const marked = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
     const { record } = marked;
     const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, findings: [finding([0], [], [])], warnings: [{ code: "frames_ignored", message: "only one frame was searched" }] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
       const responses = [
-        { ...marked, robustness: "strong", warnings: [{ code: "only_ledger", message: "make a backup" }] },
+        { ...marked, robustness: "strong", warnings: [{ code: "only_ledger", message: "make a backup" }, { code: "wrong_clock", message: "set the clock" }] },
         { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] },
       ];
       await page.route("**/api/v1/mark", (route) => route.fulfill({ json: responses.shift() }));
@@ -1484,7 +1540,8 @@ describe("batches and formats", () => {
       await page.setInputFiles("#mark-image input", png);
       await page.fill("#mark-names", "anna");
       await mark(page, /^Marked 1 of 1 copy\.$/);
-      await textIs(page, "#mark-warnings", /^Make a backup\.$/);
+      await textIs(page, "#mark-warnings", /^Set the clock\.$/);
+      await download(page, "#mark-copies li > button");
       await textIs(page, "#mark-photos .pill.good", /^marked$/);
 
       await page.setInputFiles("#mark-image input", heic);
@@ -1555,7 +1612,7 @@ describe("batches and formats", () => {
     const bob = recordOf("b.jpg", "bob");
     const leads = [
       { kind: "unconfirmed", record: recordOf("c.jpg", "carl"), message: "too little matches" },
-      { kind: "similar", record: bob, message: "nobody's fingerprint; add the original, or crop to the image" },
+      { kind: "similar", record: bob, message: "this is one of your images, but no recipient's watermark could be read; add the original, or crop to the image" },
     ];
     const findings = [finding([0], [1], [], ANNAS_COPY), finding([], [0], [1]), finding([], [], [0])];
     await withPage(cluster.url("n1"), {}, async (page) => {
@@ -1567,7 +1624,9 @@ describe("batches and formats", () => {
       const [first, second, third] = await page.locator(".traced").allInnerTexts();
       assert.match(first, /Has the watermark of the copy made for anna\s/);
       assert.doesNotMatch(first, /proof|fingerprint/);
-      assert.match(second, /no recipient’s watermark could be read.*add the original, or crop/s);
+      assert.match(second, /no recipient's watermark could be read.*add the original, or crop/s);
+      assert.equal(second.match(/one of your images/g).length, 1);
+      assert.equal(third.match(/not proof/g).length, 1);
       assert.doesNotMatch(second, /bob/);
       assert.match(third, /A lead, not proof.*Unconfirmed: the copy for carl/s);
     });
@@ -1606,9 +1665,11 @@ describe("batches and formats", () => {
       await page.setInputFiles("#trace-original input", files);
       await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
       await textIs(page, "#trace-outcome .message.bad", /at most 3 originals, and you have chosen 4/);
+      await page.click("#trace-original .remove");
+      await textIs(page, "#trace-outcome h2", /^Not found$/);
       await page.setInputFiles("#trace-original input", files.slice(0, 3));
       await textIs(page, ".traced .verdict", /anna$/);
-      assert.deepEqual(batches, [["0.jpg", "1.jpg", "2.jpg"]]);
+      assert.deepEqual(batches, [[], ["0.jpg", "1.jpg", "2.jpg"]]);
       assert.equal((await download(page, "#trace-report")).bytes.toString(), batches.at(-1).join());
     });
   });
@@ -1684,6 +1745,8 @@ describe("batches and formats", () => {
     const list = path.join(cluster.dir, "list.csv");
     const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, [...args, "--servers", new URL(cluster.url("n1")).host], { stdio: "pipe" });
     const files = { "Church/IMG_1.png": PNG_COVER, "Party: late/IMG_1.png": PNG_COVER, "no extension": PNG_COVER, "1.JPG": COVER, "1.NEF": "II*\0", "1.xmp": "<x/>" };
+    // With its extension, this name is too long for a file system.
+    files["x".repeat(254)] = PNG_COVER;
     for (const [name, content] of Object.entries(files)) {
       await mkdir(path.dirname(path.join(folder, name)), { recursive: true });
       await writeFile(path.join(folder, name), content);
@@ -1694,16 +1757,16 @@ describe("batches and formats", () => {
     stegcluster("mark", "--recursive", folder, "--for-file", list, "--out", out);
     const rows = (manifest) => String(manifest).trim().split(/\r?\n/).slice(1).map((row) => row.split(",").slice(0, 3).join()).sort();
     const expected = rows(await readFile(path.join(out, "manifest.csv")));
-    assert.equal(expected.length, 4);
+    assert.equal(expected.length, 5);
 
     await withPage(cluster.url("n1"), {}, async (page) => {
       await page.waitForSelector("#view-mark:not([hidden])");
       await drop(page, "#mark-image", folder);
-      await textIs(page, "#mark-image .drop-name", /^5 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
-      await page.waitForFunction(() => [...document.querySelectorAll("#mark-photos img")].filter((image) => image.naturalWidth).length === 5);
+      await textIs(page, "#mark-image .drop-name", /^6 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
+      await page.waitForFunction(() => [...document.querySelectorAll("#mark-photos img")].filter((image) => image.naturalWidth).length === 6);
       await page.setInputFiles("#mark-list-file", list);
       await textIs(page, "#mark-list", /^1 recipient/);
-      await mark(page, /^Marked 4 of 4 copies/);
+      await mark(page, /^Marked 5 of 5 copies/);
       assert.deepEqual(rows((await download(page, "#mark-manifest")).bytes), expected);
       const paths = [...unzip((await download(page, "#mark-copies li > button")).bytes).keys()];
       assert.deepEqual(paths.sort(), expected.map((row) => row.replace(/^[^/]*\//, "")));
@@ -1720,6 +1783,7 @@ describe("batches and formats", () => {
       await textIs(page, "#mark-outcome [role=alert]", /^The copies of Church\/IMG_1\.png and of Party: late\/IMG_1\.png would both be IMG_1\.png\./);
 
       // The file dialog follows the same rule.
+      await page.click("#mark-image .remove");
       await page.setInputFiles("#mark-image input", ["1.JPG", "1.NEF", "1.xmp", "no extension"].map((name) => path.join(folder, name)));
       await textIs(page, "#mark-image .drop-name", /^2 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
     });

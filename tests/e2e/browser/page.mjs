@@ -98,8 +98,12 @@ export async function healthyLeader(page) {
 
 /** Drops the files or the folders at `paths` on an element, as a file manager does. */
 export async function drop(page, selector, ...paths) {
+  await page.locator(selector).scrollIntoViewIfNeeded();
   const { x, y } = await page.locator(selector).boundingBox();
   const session = await page.context().newCDPSession(page);
   const drag = { x: x + 20, y: y + 20, data: { items: [], files: paths, dragOperationsMask: 1 } };
   for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, ...drag });
 }
+
+/** Returns true if the browser would ask before it leaves the page. */
+export const asksBeforeUnload = (page) => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));

@@ -50,6 +50,7 @@ known_environment=(../../../packaging/scripts/with-known-environment.sh
   "HOME=$home" "STEGCLUSTER=$binary" "CHROMIUM=$chromium")
 if [ -z "$reader" ]; then
   "${known_environment[@]}" "${node_test[@]}" dashboard.test.mjs
+  "${known_environment[@]}" "${node_test[@]}" photographer.test.mjs
   # The simulated laptops need a network of their own. A user without that privilege becomes root of
   # a user namespace.
   have ip || skip e2e/browser/laptops 'There is no ip (Debian: apt-get install iproute2).'

@@ -71,7 +71,7 @@ function proxyError(node, status) {
  * Sends a request and returns its successful response, whose `node` names the node that responded.
  *
  * @param {object} options `node`: use this node, which may be on another machine, so send it
- *   nothing private; `admin`: needs the admin token; `why`: the reason to show in the token prompt;
+ *   nothing private; `adminAction`: what needs the admin token, such as "crash n1", for its prompt;
  *   `isLost`: returns true if the request should stop waiting for its node; all others are passed
  *   to `fetch`.
  */
@@ -97,7 +97,9 @@ function checkSize(files) {
   throw new ApiError(null, { error, code: "too_large" });
 }
 
-async function requestNode(node, path, { admin = false, why = "", isLost = isGone, headers = {}, signal, ...init }) {
+async function requestNode(node, path, { adminAction, isLost = isGone, headers = {}, signal, ...init }) {
+  const admin = adminAction !== undefined;
+  const why = admin ? `To ${adminAction}, ${node} requires its admin token.` : "";
   const base = baseUrl(node);
   const hasNames = PRIVATE_PATH.test(path);
   for (;;) {
@@ -179,6 +181,11 @@ const aborted = () => Object.assign(new Error("cancelled"), { name: "AbortError"
 export async function requestJson(path, options = {}) {
   const headers = { Accept: "application/json", ...options.headers };
   return (await request(path, { ...options, headers })).json();
+}
+
+/** Sends `body` as JSON to an admin route, and returns the parsed response. */
+export function postAsAdmin(adminAction, path, body, node) {
+  return requestJson(path, { method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" }, node, adminAction });
 }
 
 /** Returns a new UUIDv7 (RFC 9562, section 5.7), like the ids that the service generates. */

@@ -2,7 +2,7 @@
 // already. This module does not use the document. Start at `Batch.run`.
 
 import { fileDigest, requestJson } from "./api.js";
-import { isFromFolder, pathOf } from "./files.js";
+import { isFromFolder, pathOf, titlePathOf } from "./files.js";
 import { fromBase64 } from "./image.js";
 import { sha256 } from "./sha256.js";
 import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
@@ -10,17 +10,23 @@ import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, stored
 /** Errors that would repeat for the image's other recipients. */
 const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
 
-/** Warnings about the node. They come with a copy, but say nothing about its image. */
-const NODE_WARNINGS = ["only_ledger", "wrong_clock"];
+/** This warning comes with a copy, but is about the node, and not about the image. */
+const WRONG_CLOCK = "wrong_clock";
+/** The advice to make a backup. In its place, `backup.js` shows what the last backup lacks. */
+const ONLY_LEDGER = "only_ledger";
 
 /** Returns true if no other copy can succeed after `error`. */
 const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.isTransient;
 
 /**
- * All copies that this page has stored, by their `key`, as `{key, original, type, size, record,
- * isWeak, warnings, nodeWarnings, isDownloaded}`. `original` is the path of the marked file.
+ * All copies that this page has stored, by their `key`, as `{key, original, names, size, record,
+ * isWeak, warnings, nodeWarnings, isDownloaded}`. `original` is the path of the marked file, and
+ * `names` are the node's `file_names` for the copy.
  */
 const stored = new Map();
+
+/** Returns the copies of all batches that the user has not downloaded. */
+export const unsavedCopies = () => [...stored.values()].filter((copy) => !copy.isDownloaded);
 
 export class Batch {
   /** @param {object} options the other fields of the form for `/api/v1/mark`. */
@@ -125,24 +131,25 @@ export class Batch {
   async makeCopy({ file, key }, recipient, signal) {
     const body = new FormData();
     body.set("file", file);
-    body.set("for", recipient.for);
-    for (const [name, value] of Object.entries(this.options)) if (value) body.set(name, value);
+    const fields = { for: recipient.for, suffix: recipient.suffix, path: titlePathOf(file), ...this.options };
+    for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
     const send = (id) => requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
     const response = await send(recordIdFor(key)).catch((error) => {
       // The node cannot repeat the earlier copy, for example because its record was erased.
       if (error.code === "idempotency_conflict") return send(renewRecordId(key));
       throw error;
     });
-    const { image_b64, media_type, record, robustness } = response;
-    const warnings = response.warnings.filter(({ code }) => !NODE_WARNINGS.includes(code));
-    const nodeWarnings = response.warnings.filter(({ code }) => NODE_WARNINGS.includes(code));
+    const { image_b64, media_type, file_names, record, robustness } = response;
+    const warnings = response.warnings.filter(({ code }) => code !== WRONG_CLOCK && code !== ONLY_LEDGER);
+    const nodeWarnings = response.warnings.filter(({ code }) => code === WRONG_CLOCK);
     const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: pathOf(file), type: media_type, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
+    stored.set(key, { key, original: pathOf(file), names: file_names, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
   }
 
   /**
-   * Stores a copy. If the storage is full, deletes the copies of earlier batches and tries again.
+   * Stores a copy. If the storage is full, deletes the downloaded copies of earlier batches, and
+   * tries again.
    */
   async store(key, blob) {
     try {
@@ -151,7 +158,7 @@ export class Batch {
       if (!error.isFull) throw error;
       const needed = new Set(this.copies);
       for (const copy of stored.values()) {
-        if (needed.has(copy)) continue;
+        if (needed.has(copy) || !copy.isDownloaded) continue;
         stored.delete(copy.key);
         await deleteCopy(copy.key);
       }

@@ -1,11 +1,9 @@
-// Decides what each recipient gets: the names of the copies, the ZIP files and the manifest. Start
-// at `deliveries`.
+// Decides what each recipient gets: the ZIP files and the manifest. The node has named the copies.
+// Start at `deliveries`.
 
 import { makeZip } from "./client-zip.min.js";
 import { loadCopy } from "./storage.js";
 
-// File systems allow 255 bytes. The rest is for a number and the extension.
-const STEM_BYTES_MAX = 240;
 const MANIFEST_NAME = "manifest.csv";
 const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 
@@ -27,7 +25,7 @@ const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
 export function deliveries({ rows, files, isSeveral }) {
   if (isSeveral) return rows.map((row) => zipDelivery(row, files.length));
   const finished = rows.filter((row) => row.copies.length);
-  const names = uniqueNames(finished.map(({ recipient, copies }) => copyName(copies[0], `.${recipient.suffix}`)));
+  const names = uniqueNames(finished.map(({ copies }) => copies[0].names.with_recipient));
   const nameOf = new Map(finished.map((row, index) => [row, names[index]]));
   return rows.map((row) => {
     const name = nameOf.get(row);
@@ -36,9 +34,9 @@ export function deliveries({ rows, files, isSeveral }) {
 }
 
 function zipDelivery({ recipient, copies }, imageCount) {
-  const wanted = copies.map((copy) => copyName(copy, ""));
+  const wanted = copies.map(entryPath);
   const names = uniqueNames(wanted);
-  const files = copies.map((copy, index) => ({ name: names[index], isRenamed: !names[index].startsWith(`${wanted[index].stem}.`), copy }));
+  const files = copies.map((copy, index) => ({ name: names[index], isRenamed: names[index] !== wanted[index], copy }));
   const isComplete = copies.length === imageCount;
   const name = copies.length ? `${recipient.directory}${isComplete ? "" : ".INCOMPLETE"}.zip` : undefined;
   return { recipient, files, isZip: true, isComplete, name };
@@ -46,27 +44,19 @@ function zipDelivery({ recipient, copies }, imageCount) {
 
 // ---- Names ----
 
-/**
- * Returns the original's path as `{stem, extension}`, with `suffix` and the extension of the copy's
- * format.
- */
-function copyName({ original, type }, suffix) {
-  const safe = original.replace(/[\p{Cc}\\]/gu, "_");
-  const [, folders = "", base, oldExtension = ""] = /^(.*\/)?(.*?)(?:\.([^.]*))?$/s.exec(safe);
-  const chars = [...(base || "image")];
-  while (new TextEncoder().encode(chars.join("") + suffix).length > STEM_BYTES_MAX) chars.pop();
-  const extensions = type === "image/jpeg" ? ["jpg", "jpeg", "jpe", "jfif"] : [type.replace("image/", "")];
-  const extension = extensions.includes(oldExtension.toLowerCase()) ? oldExtension : extensions[0];
-  return { stem: folders + chars.join("") + suffix, extension };
-}
+/** Returns the path of a copy in its recipient's ZIP. Some programs read a backslash as a slash. */
+const entryPath = ({ original, names }) => (original.slice(0, original.lastIndexOf("/") + 1) + names.plain).replace(/[\p{Cc}\\]/gu, "_");
 
-/** Returns file names that differ even if case is ignored. Only a repeated name gets a number. */
+/**
+ * Returns paths that differ even if case is ignored. Only a repeated one gets a number. The node
+ * cannot do that, because it sees one copy at a time.
+ */
 function uniqueNames(wanted) {
-  const reserved = new Set(wanted.map(({ stem, extension }) => `${stem}.${extension}`.normalize().toUpperCase()));
+  const reserved = new Set(wanted.map((name) => name.normalize().toUpperCase()));
   const taken = new Set();
-  return wanted.map(({ stem, extension }) => {
+  return wanted.map((first) => {
     for (let number = 1; ; number += 1) {
-      const name = number === 1 ? `${stem}.${extension}` : `${stem}-${number}.${extension}`;
+      const name = number === 1 ? first : first.replace(/\.[^.]*$/, `-${number}$&`);
       const folded = name.normalize().toUpperCase();
       if (taken.has(folded) || (number > 1 && reserved.has(folded))) continue;
       taken.add(folded);

@@ -1,7 +1,7 @@
 // The menu on each node of the diagram: it injects a fault, ends one, or transfers leadership. A
 // command goes to the own node, which forwards it. Start at `faultMenu`.
 
-import { request } from "./api.js";
+import { postAsAdmin } from "./api.js";
 import { confirm } from "./confirm.js";
 import { byId, h } from "./dom.js";
 import { Outcome } from "./outcome.js";
@@ -40,9 +40,7 @@ const FAULTS = {
 function sendAdmin(action, path, body, done = () => {}) {
   // The request gets no signal: a later command must not cancel it.
   outcome.run(action, async () => {
-    const node = ownNode(state.home);
-    const why = `To ${action}, ${node} requires its admin token.`;
-    await request(path, { method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" }, node, admin: true, why });
+    await postAsAdmin(action, path, body, ownNode(state.home));
     done();
   });
 }

@@ -24,7 +24,7 @@ const SIGNATURES = [
 ];
 
 /** Returns true if the name of `file` says that it is an image. A node checks its content. */
-export const hasImageName = (file) => IMAGE_NAME.test(file.name) && !ATTRIBUTES_NAME.test(file.name);
+const hasImageName = (file) => IMAGE_NAME.test(file.name) && !ATTRIBUTES_NAME.test(file.name);
 
 /** Returns true if `file` is an image by its name or by its content. */
 export async function isImage(file) {
@@ -47,6 +47,17 @@ const locations = new WeakMap();
 /** Returns the path of `file` below the folder that was dropped, or else its name. */
 export const pathOf = (file) => locations.get(file)?.path ?? file.name;
 
+/**
+ * Returns the path that tells `file` from the images of other batches. It has at least the folder
+ * in which the file was found.
+ */
+export const titlePathOf = (file) => (pathOf(file).includes("/") ? pathOf(file) : fullPathOf(file));
+
+const fullPathOf = (file) => locations.get(file)?.fullPath ?? file.name;
+
+/** Returns true if the user has chosen one file twice. */
+export const isSameFile = (a, b) => a.size === b.size && a.lastModified === b.lastModified && fullPathOf(a) === fullPathOf(b);
+
 /** Returns true if `file` was found in a folder, so that the user may not have meant it. */
 export const isFromFolder = (file) => locations.has(file);
 
@@ -55,12 +66,11 @@ export const isFromFolder = (file) => locations.has(file);
  * the page leaves the name of a dropped folder out of the paths, and refuses such a collision.
  */
 export function collision(files) {
-  const fullPath = (file) => locations.get(file)?.fullPath ?? file.name;
   const byPath = new Map();
   for (const file of files) {
     const path = pathOf(file);
     const other = byPath.get(path);
-    if (other) return `The copies of ${fullPath(other)} and of ${fullPath(file)} would both be ${path}. Rename one of the images, or drop one folder that has both.`;
+    if (other) return `The copies of ${fullPathOf(other)} and of ${fullPathOf(file)} would both be ${path}. Remove or rename one of the images, or drop one folder that has both.`;
     byPath.set(path, file);
   }
   return null;

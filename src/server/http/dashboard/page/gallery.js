@@ -16,7 +16,9 @@ const THUMBNAIL_WIDTH = 240;
 async function thumbnail(file) {
   const bitmap = await createImageBitmap(file, { resizeWidth: THUMBNAIL_WIDTH, resizeQuality: "medium" });
   const canvas = new OffscreenCanvas(bitmap.width, bitmap.height);
-  canvas.getContext("bitmaprenderer").transferFromImageBitmap(bitmap);
+  // A transfer of the bitmap would lose the photo's orientation.
+  canvas.getContext("2d").drawImage(bitmap, 0, 0);
+  bitmap.close();
   return canvas.convertToBlob({ type: file.type === "image/jpeg" ? "image/jpeg" : "image/png" });
 }
 
@@ -30,9 +32,13 @@ function describe({ copies, failure, isSkipped }, recipientCount) {
 }
 
 export class Gallery {
-  /** @param {HTMLElement} element has a `ul`, and scrolls. */
-  constructor(element) {
+  /**
+   * @param {HTMLElement} element has a `ul`, and scrolls.
+   * @param {(file: File) => void} onRemove is called when the user removes a file.
+   */
+  constructor(element, onRemove) {
     this.element = element;
+    this.onRemove = onRemove;
     /** `{item, image, state, notes}` for each file. */
     this.tiles = new Map();
     /** The files whose tiles are in view, and lack a thumbnail. */
@@ -83,7 +89,12 @@ export class Gallery {
     const state = h("span", { class: "pill" });
     const notes = h("small");
     const path = pathOf(file);
-    const item = h("li", {}, h("div", { class: "frame" }, image), h("span", { class: "name", title: path }, path), state, notes);
+    const click = () => {
+      this.onRemove(file);
+      this.element.focus({ preventScroll: true });
+    };
+    const remove = h("button", { type: "button", class: "remove", "aria-label": `Remove ${path}`, click }, "×");
+    const item = h("li", {}, h("div", { class: "frame" }, image), remove, h("span", { class: "name", title: path }, path), state, notes);
     this.filesByItem.set(item, file);
     this.observer.observe(item);
     return { item, image, state, notes };

@@ -2,8 +2,9 @@
 
 import { startAccess } from "./access.js";
 import { startAvailability } from "./availability.js";
+import { startBackup } from "./backup.js";
 import { startCluster } from "./cluster.js";
-import { byId } from "./dom.js";
+import { byId, setText } from "./dom.js";
 import { startExtract } from "./extract.js";
 import { startEmbed } from "./embed.js";
 import { startFaults } from "./faults.js";
@@ -28,8 +29,19 @@ function startProjector() {
   addEventListener("hashchange", leave);
 }
 
+/** Names each option that differs from its default beside "More options", which may be closed. */
+function showChosenOptions() {
+  for (const details of document.querySelectorAll("form details")) {
+    const chosen = [...details.querySelectorAll("input, select")].filter((field) => field.value && !field.disabled);
+    const texts = chosen.map((field) => `${field.labels[0].textContent}: ${field.selectedOptions?.[0].text ?? field.value}`);
+    setText(details.querySelector("summary small"), texts.join("; "));
+  }
+}
+
 /** Connects the controls that several views have. */
 function startControls() {
+  // A browser may restore the options after a reload.
+  for (const kind of ["input", "pageshow"]) addEventListener(kind, showChosenOptions);
   // A browser would open a dropped file instead of this page.
   for (const kind of ["dragover", "drop"]) addEventListener(kind, (event) => event.preventDefault());
   for (const button of document.querySelectorAll("dialog .close")) {
@@ -62,5 +74,6 @@ startMark();
 startTrace();
 startLoad();
 startRecords();
+startBackup();
 startRouter();
 startStreams();

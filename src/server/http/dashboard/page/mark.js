@@ -2,16 +2,17 @@
 // downloads (`delivery.js`). Start at `mark`.
 
 import { warningNotes, warningText } from "./api.js";
-import { Batch } from "./batch.js";
+import { showBackupState } from "./backup.js";
+import { Batch, unsavedCopies } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
 import { DropZone } from "./drop.js";
-import { collision, pathOf } from "./files.js";
+import { collision, isSameFile, pathOf } from "./files.js";
 import { Gallery } from "./gallery.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
-import { addressNote, hasRecipients, readRecipients, startRecipients } from "./recipients.js";
-import { recordLine } from "./records.js";
+import { hasRecipients, readRecipients, startRecipients, takeList } from "./recipients.js";
+import { recordLine } from "./record.js";
 import { cleanStorage, loadCopy } from "./storage.js";
 import { bytes, number, plural, shortList } from "./format.js";
 
@@ -24,13 +25,10 @@ const ADVICE = "Send each recipient only their own file. Do not send the ZIP wit
 
 const form = byId("mark-form");
 const outcome = new Outcome(byId("mark-outcome"), { form });
-const images = new DropZone(byId("mark-image"));
-const gallery = new Gallery(byId("mark-photos"));
+const images = new DropZone(byId("mark-image"), takeList);
+const gallery = new Gallery(byId("mark-photos"), (file) => images.set(images.files.filter((other) => other !== file)));
 
-/**
- * The last batch, or null. Its copies outlast a change of the form: the same input shows them
- * again.
- */
+/** The last batch while one of its images is still chosen, and otherwise null. */
 let latest = null;
 
 // ---- Running a batch ----
@@ -40,8 +38,12 @@ async function mark({ signal, progress, show }) {
   const { recipients } = await readRecipients(signal);
   const { title, format, background, metadata } = form.elements;
   const batch = new Batch(images.files, recipients, { title: title.value.trim(), format: format.value, background: background.value, metadata: metadata.value });
-  latest = { batch, isRunning: true };
-  const failure = await runBatch(batch, show).finally(() => (latest.isRunning = false));
+  latest = batch;
+  // The next images may be for other recipients, who must not get these too.
+  images.markAsUsed();
+  const failure = await runBatch(batch, show);
+  // The copies must not wait for a node that hangs.
+  showBackupState();
   show(...(await result(batch, failure)));
 }
 
@@ -125,7 +127,7 @@ async function result(batch, failure) {
     downloading.element,
     summary(batch),
     failures,
-    h("div", { id: "mark-warnings" }, skippedNote(batch), renamedNote(all), ...warningsOf(copies)),
+    h("div", { id: "mark-warnings" }, skippedNote(batch), renamedNote(all), unsavedNote(copies), ...warningsOf(copies)),
     h("p", { class: "quiet note" }, ADVICE),
     h("ul", { id: "mark-copies", class: "copies" }, ...rows),
     await comparison(batch),
@@ -138,12 +140,11 @@ function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount)
   const count = `${number(copies.length)} of ${plural(imageCount, "copy", "copies")}`;
   const line =
     isComplete && !isZip
-      ? recordLine(recipient.name, `${name}, ${size}`, copies[0].record)
-      : h("div", {}, h("strong", {}, recipient.name), h("p", { class: "quiet note" }, copies.length ? `${count}, ${size}` : count));
+      ? recordLine(recipient.for, `${name}, ${size}`, copies[0].record)
+      : h("div", {}, h("strong", {}, recipient.for), h("p", { class: "quiet note" }, copies.length ? `${count}, ${size}` : count));
   const weak = copies.filter((copy) => copy.isWeak).length;
   const pill = (tone, text) => [" ", h("span", { class: `pill ${tone}` }, text)];
   line.firstChild.after(
-    addressNote(recipient) ?? "",
     ...(isComplete ? [] : pill("bad", "incomplete")),
     ...(weak ? pill("warn", isZip ? plural(weak, "weak watermark") : "weak watermark") : []),
     ...(isComplete && !weak ? pill("good", isZip ? "strong watermarks" : "strong watermark") : []),
@@ -154,6 +155,15 @@ function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount)
 function skippedNote({ skipped }) {
   if (!skipped.length) return null;
   return note("warn", h("strong", {}, `${shortList(skipped.map(pathOf))}: `), "Skipped, because it is a marked copy. To mark a copy again, choose that file instead of its folder.");
+}
+
+/** Names the copies of earlier batches that would be lost with this page. */
+function unsavedNote(copies) {
+  const shown = new Set(copies);
+  const earlier = unsavedCopies().filter((copy) => !shown.has(copy));
+  if (!earlier.length) return null;
+  const originals = shortList([...new Set(earlier.map((copy) => copy.original))]);
+  return note("", `You have not downloaded ${plural(earlier.length, "earlier copy", "earlier copies")} of ${originals}. To get back to a batch, mark its images again, with the same recipients and options.`);
 }
 
 /** Says which copies have got a number, because two images would have had the same path. */
@@ -214,14 +224,29 @@ async function comparison(batch) {
   return h("figure", { id: "mark-figure" }, h("div", { class: "frame flip" }, before, after), h("figcaption", {}, button, " ", caption));
 }
 
+function onImagesChanged() {
+  gallery.setFiles(images.files);
+  // A title belongs to the images of its batch.
+  const { title } = form.elements;
+  const isOfLatest = (file) => latest.files.some((other) => isSameFile(file, other));
+  if (!latest || images.files.some(isOfLatest)) return;
+  if (title.value.trim() === latest.options.title) title.value = "";
+  latest = null;
+}
+
 export function startMark() {
   cleanStorage();
   startRecipients();
-  form.addEventListener("input", ({ target }) => (target === images.input ? gallery.setFiles(images.files) : gallery.clearProgress()));
+  form.addEventListener("input", ({ target }) => (target === images.input ? onImagesChanged() : gallery.clearProgress()));
+  // Images and a list may be dropped anywhere in the view.
+  byId("view-mark").addEventListener("drop", ({ target, dataTransfer }) => {
+    if (!form.inert && !images.zone.contains(target)) images.accept(dataTransfer);
+  });
   addEventListener("beforeunload", (event) => {
-    if (latest?.isRunning || latest?.batch.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
+    if (form.inert || unsavedCopies().length) event.preventDefault();
   });
   onSubmit(form, () => {
+    if (images.reading) return outcome.reject("Wait until the folder is read.", form.elements.file);
     const problem = images.file ? collision(images.files) : "Choose an image first.";
     if (problem) outcome.reject(problem, form.elements.file);
     else if (!hasRecipients()) outcome.reject("Name at least one recipient.", form.elements.names);

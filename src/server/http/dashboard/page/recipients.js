@@ -4,9 +4,13 @@
 import { onTokenChange, tokenFor } from "./access.js";
 import { requestJson, warningNotes } from "./api.js";
 import { byId, h } from "./dom.js";
+import { isFromFolder } from "./files.js";
 import { plural } from "./format.js";
 import { Outcome, typingPause } from "./outcome.js";
 import { state } from "./state.js";
+
+/** The node explains what to do about a spreadsheet. */
+const LIST_NAME = /\.(csv|tsv|txt|xlsx?|ods)$|^[^.]*$/i;
 
 const textarea = byId("mark-names");
 const fileInput = byId("mark-list-file");
@@ -27,12 +31,6 @@ export function readRecipients(signal) {
   return requestJson("/api/recipients", { method: "POST", body, signal });
 }
 
-/**
- * Returns an element with the recipient's address, or null if there is none or the name includes
- * it.
- */
-export const addressNote = ({ name, email }) => (email && !name.includes(email) ? h("small", {}, ` ${email}`) : null);
-
 /** Says how the node has read the list. */
 function reading({ format, name_columns, address_columns }) {
   if (format === "lines") return "read as one name on each line; a comma is part of the name";
@@ -46,7 +44,7 @@ async function showList({ signal, progress, show }) {
   const list = await readRecipients(signal);
   const { recipients, warnings } = list;
   const count = h("strong", {}, plural(recipients.length, "recipient"));
-  const item = (recipient) => h("li", {}, h("bdi", {}, recipient.name), addressNote(recipient));
+  const item = (recipient) => h("li", {}, h("bdi", {}, recipient.for));
   show(h("p", { role: "status" }, count, `, ${reading(list)}.`), ...warningNotes(warnings), h("ol", {}, ...recipients.map(item)));
 }
 
@@ -64,14 +62,20 @@ function showPreview() {
   else preview.clear();
 }
 
+/**
+ * Loads the list among the dropped files that are no images, and returns the others. A list that
+ * only comes along with images does not replace one that the user has given.
+ */
+export function takeList(others, hasImages) {
+  const lists = others.filter((other) => LIST_NAME.test(other.name) && !isFromFolder(other));
+  if (lists.length !== 1 || (hasImages && hasRecipients())) return others;
+  useSource(lists[0]);
+  return others.filter((other) => other !== lists[0]);
+}
+
 export function startRecipients() {
   onTokenChange(() => tokenFor(".") && showPreview());
   textarea.addEventListener("input", () => useSource(null));
-  textarea.addEventListener("drop", ({ dataTransfer }) => {
-    if (!dataTransfer.files.length) return;
-    fileInput.files = dataTransfer.files;
-    fileInput.dispatchEvent(new Event("input", { bubbles: true }));
-  });
   byId("mark-list-load").addEventListener("click", () => {
     // Without this, choosing the same file again after a correction would send no event.
     fileInput.value = "";

@@ -18,7 +18,7 @@ const ID_AGE_MAX_MS = 7 * 24 * 3600 * 1000;
 export class StorageError extends Error {
   constructor(cause) {
     const isFull = cause?.name === "QuotaExceededError";
-    const fullText = "this browser has no space for more copies; free some disk space, use a browser window that is not private, or mark for fewer recipients at a time";
+    const fullText = "this browser has no space for more copies; download the finished ones, and mark for fewer recipients at a time. Or free some disk space, or use a browser window that is not private";
     super(isFull ? fullText : `this browser’s storage failed (${cause?.message ?? "a copy is missing"}); allow this site to store data, and press Mark again`);
     this.isFull = isFull;
   }

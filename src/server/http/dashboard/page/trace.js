@@ -7,7 +7,7 @@ import { DropZone } from "./drop.js";
 import { saveBlob, showImage } from "./image.js";
 import { traceRequest, traceWithOriginals } from "./originals.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
-import { recordDetails, recordLine } from "./records.js";
+import { recordDetails, recordLine } from "./record.js";
 import { mustReadStale } from "./streams.js";
 import { list, plural, sentence } from "./format.js";
 

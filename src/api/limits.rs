@@ -35,7 +35,7 @@ pub const TRACE_ORIGINALS_MAX: usize = 16;
 /// Our clients add up to this many originals to a trace request, so that each is searched. Of more,
 /// the node's index chooses.
 pub const TRACE_ORIGINALS_ATTACHED_MAX: usize = 3;
-/// Maximum number of ids in one question for missing references. They fit into a small body.
+/// This many ids fit into the small body of one question for missing references.
 pub const REFERENCE_IDS_MAX: usize = 200;
 
 /// Default time that a request may wait for memory or a codec thread while its queue does not move

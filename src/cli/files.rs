@@ -86,13 +86,16 @@ pub fn is_image(path: &Path) -> bool {
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return false;
     }
-    let mut start = Vec::new();
-    let read =
-        fs::File::open(path).and_then(|it| it.take(SNIFF_BYTES as u64).read_to_end(&mut start));
+    let Ok(start) = head(path) else { return true };
     // macOS stores the attributes of `a.jpg` in `._a.jpg` (AppleDouble; RFC 1740).
-    read.is_err()
-        || format::is_image(&start)
-        || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
+    format::is_image(&start) || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
+}
+
+/// Returns enough of the start of a regular file to recognise its format.
+pub fn head(path: &Path) -> std::io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    fs::File::open(path)?.take(SNIFF_BYTES as u64).read_to_end(&mut start)?;
+    Ok(start)
 }
 
 /// Parses a path on the command line. Expands a `~` that no shell has expanded, as in `--out=~/a`.

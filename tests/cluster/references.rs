@@ -154,7 +154,8 @@ fn every_interface_traces_a_small_leak_after_the_original_is_gone() {
     let report = post("/api/v1/report").text();
     assert!(report.contains("anna") && report.matches("data:image/jpeg").count() == 1);
 
-    let text = sender.traced(port, "leak.png --blind", false);
+    let text = sender.run(port, "trace leak.png --blind", 0);
+    assert!(text.contains("not compared with") && !text.contains(ASKS_FOR_ORIGINAL), "{text}");
     assert!(text.contains("the check for forgeries was skipped"), "{text}");
     let text = sender.run(port, "trace leak.png photo.anna.png --blind --json", 0);
     assert_eq!(text.matches(r#""code":"blind""#).count(), 2, "{text}");
@@ -178,7 +179,7 @@ fn damaged_or_missing_reference_is_made_again_from_any_original() {
     }
     sender.run(port, "mark all --for bob --out out", 0);
     assert_eq!(references(&cluster, 0).len(), 1);
-    delete_references(&cluster);
+    fs::write(reference, "damaged").unwrap();
     assert!(sender.traced(port, "leak.png --original all", true).contains("original: all/"));
     assert!(fs::read(reference).unwrap() == intact);
 
@@ -226,6 +227,19 @@ fn other_member_names_the_node_with_the_reference_and_the_last_erasure_removes_i
 }
 
 #[test]
+fn reference_stays_for_the_recipient_of_a_copy_of_a_copy() {
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    let [first] = &references(&cluster, 0)[..] else { panic!("one image has one reference") };
+    sender.run(port, "mark leak.png --for bob --title second", 0);
+    sender.run(port, "mark leak.bob.png --for carl --title third", 0);
+    for (name, count) in [("anna", 3), ("bob", 3), ("carl", 0)] {
+        sender.run(port, &format!("records forget --yes --for {name}"), 0);
+        assert_eq!((references(&cluster, 0).len(), first.exists()), (count, count > 0), "{name}");
+    }
+}
+
+#[test]
 fn node_without_references_still_traces_with_a_given_original() {
     let cluster = Cluster::formed(1, &["references=false"]);
     let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
@@ -248,7 +262,8 @@ fn listed_original_is_sent_once_it_is_a_regular_file_with_its_pixels() {
     let mode = rustix::fs::Mode::RUSR;
     rustix::fs::mkfifoat(rustix::fs::CWD, sender.path(names[0]), mode).unwrap();
     fs::write(sender.path(names[1]), OTHER_PHOTO).unwrap();
-    assert!(sender.traced(port, "leak.png", false).contains(SENDING));
+    let text = sender.traced(port, "leak.png", false);
+    assert!(text.contains(SENDING) && text.contains("still lacks 1 listed original"), "{text}");
     assert!(!sender.traced(port, "leak.png", false).contains("sending"));
 
     fs::create_dir(sender.path("disk for Tom")).unwrap();

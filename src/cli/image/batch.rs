@@ -31,6 +31,9 @@ const RAW_EXTENSIONS: [&str; 18] = [
 /// The extensions of the photo that a camera writes beside a RAW file.
 const DEVELOPED_EXTENSIONS: [&str; 5] = ["heic", "heif", "hif", "jpeg", "jpg"];
 
+/// Why a file in a directory is skipped.
+pub const NOT_AN_IMAGE: &str = "it is not an image";
+
 /// The images of one command.
 pub struct Batch {
     images: Vec<BatchImage>,
@@ -182,7 +185,7 @@ impl Batch {
                     self.images.push(BatchImage { path, root: Some(root.to_owned()) });
                     continue;
                 }
-                (false, _) => "it is not an image",
+                (false, _) => NOT_AN_IMAGE,
             };
             self.skip(&path, reason);
         }

@@ -13,6 +13,7 @@
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `references/` | what traces need of the originals that this node has marked |
+//! | `last-backup.json` | the head of the ledger in the last backup that a client has saved |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |
 //! | `copies.txt` | the paths of the copies that `recover` or an upgrade made |

@@ -199,11 +199,11 @@ impl Client {
         Self { routing: Routing::Session(Arc::new(Mutex::new(self.preferred))), ..self.clone() }
     }
 
-    /// Makes each later [session](Self::session) begin with the first server that `is_preferred`,
-    /// however busy it is.
+    /// Returns a [session](Self::session) that begins with the first server that `is_preferred`,
+    /// however busy it is. So does each session that is made from it.
     pub fn preferring(self, is_preferred: impl Fn(&Server) -> bool) -> Self {
         let preferred = self.servers.iter().position(is_preferred);
-        Self { preferred, ..self }
+        Self { preferred, ..self }.session()
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].
@@ -294,12 +294,15 @@ impl Client {
     }
 
     /// Returns those of up to `REFERENCE_IDS_MAX` `ids` whose reference the node lacks, and needs.
+    /// With `must_verify`, a damaged one counts too.
     pub fn missing_references(
         &self,
         ids: &[Digest],
+        must_verify: bool,
         consistency: Consistency,
     ) -> RetryResult<Vec<Digest>> {
-        let path = format!("/api/references/missing?consistency={consistency}");
+        let path =
+            format!("/api/references/missing?consistency={consistency}&verify={must_verify}");
         self.send(
             &RawRequest::post(path, "application/json", bodies::json(&ids)),
             RawResponse::json,

@@ -3,7 +3,9 @@
 //! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
 //! files. So each node that applies an erasure purges its log and compacts its store. A node that
 //! was down, or that crashed meanwhile, does this when it is back. A node with too little free
-//! space waits until it has enough. It also removes the references that no recipient needs any more.
+//! space waits until it has enough.
+//!
+//! Each node also removes the references of the images whose recipients are all erased.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,8 +39,8 @@ const SCRUBBED_KEY: &[u8] = b"node/scrubbed";
 const SCRUBBED: &str = "the number of scrubbed erasures";
 /// Stores the number of erasures for which this node has removed references. It lags behind the
 /// number above if a version without references has scrubbed the files.
-const SWEPT_KEY: &[u8] = b"node/references-swept";
-const SWEPT: &str = "the number of erasures whose references are removed";
+const REMOVED_KEY: &[u8] = b"node/references-removed";
+const REMOVED: &str = "the number of erasures whose references are removed";
 const SPACE_WARNING: &str = "space for an erasure";
 /// How often a node looks for new erasures.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,6 +80,8 @@ pub struct Scrubber {
     finished: Arc<AtomicU64>,
     /// Why the next scrub cannot begin, as for [`ScrubProgress::Blocked`].
     obstacle: Arc<Mutex<Option<String>>>,
+    /// Like `obstacle`, for the references. It does not hold up the names.
+    reference_obstacle: Arc<Mutex<Option<String>>>,
     wake: Arc<Notify>,
 }
 
@@ -89,6 +93,7 @@ impl Scrubber {
             requested: Arc::default(),
             finished: Arc::default(),
             obstacle: Arc::default(),
+            reference_obstacle: Arc::default(),
             wake: Arc::default(),
         }
     }
@@ -102,6 +107,8 @@ impl Scrubber {
         });
         let this = self.clone();
         self.replica.rt.spawn_until_stop("scrub", async move {
+            // An on-demand node may stop before its first check. A failure is reported there.
+            let _ = this.remove_references(&references).await;
             loop {
                 let _ = tokio::time::timeout(CHECK_INTERVAL, this.wake.notified()).await;
                 let Some(consensus) = this.replica.consensus.get() else { continue };
@@ -113,34 +120,36 @@ impl Scrubber {
     }
 
     /// Removes the references of the erasures that were applied since the last call.
-    async fn remove_references(&self, references: &ReferenceStore) -> Result<(), RemovalError> {
+    async fn remove_references(&self, references: &ReferenceStore) -> Result<(), StoreError> {
         let store = self.replica.store();
         let references = references.clone();
-        let sweep = move || {
+        let remove = move || {
             let erasures = LedgerState::load(&*store)?.erasures;
-            if load(&*store, Column::Meta, SWEPT_KEY, SWEPT)?.unwrap_or(0_u64) != erasures {
+            if load(&*store, Column::Meta, REMOVED_KEY, REMOVED)?.unwrap_or(0_u64) != erasures {
                 remove_erased(&references, &Ledger::new(Arc::clone(&store)))?;
                 let mut batch = Batch::default();
-                batch.put_json(Column::Meta, SWEPT_KEY, SWEPT, &erasures)?;
+                batch.put_json(Column::Meta, REMOVED_KEY, REMOVED, &erasures)?;
                 store.write(batch, WriteDurability::Buffered)?;
             }
             Ok(())
         };
-        let result = self.replica.rt.blocking(sweep).await;
-        if let Err(RemovalError::Disk(cause)) = &result {
-            *self.obstacle.lock() = Some(format!(
+        let obstacle = match self.replica.rt.blocking(remove).await {
+            Ok(()) => None,
+            Err(RemovalError::Ledger(error)) => return Err(error),
+            Err(RemovalError::Disk(cause)) => Some(format!(
                 "cannot delete references ({cause}); let the node's user write to the directory \
                  {REFERENCES_DIR} in its data directory"
-            ));
-        }
-        result
+            )),
+        };
+        *self.reference_obstacle.lock() = obstacle;
+        Ok(())
     }
 
     async fn scrub_if_needed(
         &self,
         consensus: &Consensus,
         references: &ReferenceStore,
-    ) -> Result<(), RemovalError> {
+    ) -> Result<(), StoreError> {
         // This frees space, so it comes first.
         self.remove_references(references).await?;
         let rt = &self.replica.rt;
@@ -234,7 +243,7 @@ impl Scrubber {
                 return ScrubProgress::Blocked(reason);
             }
         };
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(self.reference_obstacle.lock().clone());
         if !copies.is_empty() {
             let paths = copies.iter().map(|path| path.display()).join(", ");
             reasons.push(format!("has old copies of its data; delete {paths}"));

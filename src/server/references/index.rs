@@ -59,10 +59,13 @@ impl IndexFile {
         Ok(useless_count)
     }
 
-    /// Writes the file again with only the entries of `ids`. If that fails, as on a full disk,
-    /// deletes the file.
+    /// Writes the file again, if it has more than the entries of `ids`. If that fails, as on a full
+    /// disk, deletes the file.
     pub fn retain(&self, mut ids: BTreeSet<Digest>) -> io::Result<()> {
         let mut rewrite = || {
+            if self.read(&mut ids.clone(), |_, _| Ok(()))? == 0 {
+                return Ok(());
+            }
             let draft = Draft::beside(&self.path, PRIVATE_MODE)?;
             self.read(&mut ids, |id, entry| draft.file().write_all(&slot(id, entry)))?;
             draft.publish(&self.path, Existing::Replace)

@@ -31,7 +31,7 @@ pub enum ReferenceError {
     TurnedOff,
     #[error("its disk has less than {} MiB free", reserve_bytes >> 20)]
     DiskLow { reserve_bytes: u64 },
-    #[error("it has too little memory for that")]
+    #[error("it has too little memory to analyse the image")]
     TooLarge,
     #[error("it cannot write to its directory of references: {cause}")]
     Unwritable { cause: String },
@@ -80,14 +80,23 @@ impl ReferenceStore {
     /// Returns the reference, unless it is missing or damaged. A damaged one is deleted, so that it
     /// can be made again.
     pub fn read(&self, id: Digest) -> Option<Reference> {
-        let file = Bytes::from(fs::read(self.path(id)).ok()?);
-        let content = checksum::verified(&file, REFERENCE_VERSION, id);
-        let reference = content.and_then(|it| Reference::from_bytes(&file.slice_ref(it)));
-        if reference.is_none() {
-            tracing::warn!("deleting a damaged reference; `trace --original` makes it again");
-            let _ = self.remove(&[id]);
+        match self.load(id) {
+            Ok(Some(reference)) => return Some(reference),
+            Ok(None) => {
+                tracing::warn!("deleting a damaged reference; `trace --original` makes it again");
+                let _ = self.remove(&[id]);
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(cause) => tracing::warn!(%cause, "cannot read a reference"),
         }
-        reference
+        None
+    }
+
+    /// Returns `None` if the reference is damaged.
+    fn load(&self, id: Digest) -> io::Result<Option<Reference>> {
+        let file = Bytes::from(fs::read(self.path(id))?);
+        let content = checksum::verified(&file, REFERENCE_VERSION, id);
+        Ok(content.and_then(|content| Reference::from_bytes(&file.slice_ref(content))))
     }
 
     /// Checks that the disk has room for another reference.
@@ -105,7 +114,7 @@ impl ReferenceStore {
         let file = checksum::prepended(&reference.to_bytes(), REFERENCE_VERSION, id);
         let entry = reference.index_entry();
         let _writing = self.writing.lock();
-        if self.contains(id) {
+        if matches!(self.load(id), Ok(Some(_))) {
             return Ok(());
         }
         self.check_room()?;

@@ -19,7 +19,7 @@ const ROBUST_SEARCH_BYTES: u64 = 46 * MIB;
 /// The search for watermarks, which works on a reduced image.
 const SEARCH_BYTES: u64 = 88 * MIB;
 /// What a trace keeps of an original, for each background on which it is shown.
-const ORIGINAL_BYTES: u64 = 7 * MIB;
+pub const ORIGINAL_BYTES: u64 = 7 * MIB;
 /// The check of a copy works on at most a megapixel.
 const CHECK_BYTES_PER_PIXEL: u64 = 36;
 const CHECK_BYTES_MAX: u64 = 32 * MIB;
@@ -146,13 +146,12 @@ pub fn trace(image: &ImageInfo, originals: &[ImageInfo]) -> u64 {
     searching.max(reducing.unwrap_or(0)) + backgrounds * ORIGINAL_BYTES
 }
 
-/// Returns how many layers of references a trace of this `cost` may hold, on a node with `job_bytes`
-/// for all jobs. Also returns the trace's cost with them.
-pub fn with_references(cost: u64, job_bytes: u64) -> (usize, u64) {
+/// Returns how many layers of references a trace may hold, if a node has `spare_bytes` for jobs
+/// beside it. Each costs [`ORIGINAL_BYTES`].
+pub fn reference_layers(spare_bytes: u64) -> usize {
     const LAYERS_MAX: u64 = 16;
-    // Leave some memory to small jobs.
-    let layers = (job_bytes.saturating_sub(cost) * 3 / 4 / ORIGINAL_BYTES).min(LAYERS_MAX);
-    (layers as usize, cost + layers * ORIGINAL_BYTES)
+    let left_to_small_jobs = spare_bytes / 4;
+    ((spare_bytes - left_to_small_jobs) / ORIGINAL_BYTES).min(LAYERS_MAX) as usize
 }
 
 /// A report decodes its `images` one by one, and keeps a preview of each.

@@ -131,17 +131,18 @@ impl Service {
             drop((copy, memory));
             WatermarkOutput { copy, memory, .. } = self.repeat_copy(&receipt.record, input).await?;
         }
-        let kept = match reference {
+        let refusal = match reference {
             Ok(Some(reference)) => {
                 self.keep_reference(receipt.record.clone(), reference, ledger).await?
             }
-            unneeded_or_refused => unneeded_or_refused.map(drop),
+            Ok(None) => None,
+            Err(refusal) => Some(refusal),
         };
         let MarkedCopy { file, robustness, checks, warnings } = copy;
         let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
         let mut warnings: Vec<Warning> =
             parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
-        warnings.extend(kept.err().as_ref().map(no_reference));
+        warnings.extend(refusal.as_ref().map(no_reference));
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
         if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
             warnings.push(Warning::new("only_ledger", ONLY_LEDGER));

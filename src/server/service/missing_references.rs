@@ -9,8 +9,8 @@ use stegcluster_api::trace::{DetectionMode, REFERENCE_ELSEWHERE, TraceResponse};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_types::{Digest, Warning};
 
-use super::copies::LedgerCopies;
-use super::references::{copies_of, has_recipient};
+use super::copies::{LedgerCopies, copies_of};
+use super::references::{current_id, has_recipient};
 use crate::references::ReferenceStore;
 
 /// The members that have marked images are read from at most this many copies.
@@ -34,7 +34,9 @@ impl MissingReferences {
     ) -> Result<Self, StoreError> {
         let ids = store.and_then(|store| store.ids().ok()).unwrap_or_default();
         let is_missing = |copy: &Record| {
-            has_recipient(copy) && copy.reference_id().is_some_and(|id| !ids.contains(&id))
+            let id =
+                copy.pixel_digest().or_else(|| current_id(&index.ledger, copy.cover_sha256).ok());
+            has_recipient(copy) && !id.is_some_and(|id| ids.contains(&id))
         };
         let are_shown = !response.images.is_empty() || !response.leads.is_empty();
         let copies = if are_shown {
@@ -46,10 +48,7 @@ impl MissingReferences {
             let copies = files.flat_map(|file| copies_of(&index.ledger, file).take(COPIES_MAX));
             copies.filter_ok(is_missing).try_collect()?
         } else {
-            let positions = index.marked_images();
-            // This spares a node with all references the reading of a record for each.
-            let positions = if ids.len() < positions.len() { &positions[..] } else { &[] };
-            let copies = positions.iter().rev().map(|&position| index.ledger.at(position));
+            let copies = index.marked_images().into_iter().rev().map(|at| index.ledger.at(at));
             copies.filter_ok(is_missing).take(COPIES_MAX).try_collect()?
         };
         Ok(Self { copies, are_shown })

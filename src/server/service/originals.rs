@@ -8,7 +8,7 @@ use stegcluster_imaging::ImageError;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{Original, Reference};
 
-use super::copies::LedgerCopies;
+use super::copies::{LedgerCopies, recorded_pixel_digest};
 use super::references::NodeArchive;
 use super::upload::InspectedImage;
 use super::{Result, Service, ServiceError, cost};
@@ -24,7 +24,7 @@ impl OfferedFile {
     /// Returns an original for each marked file that has these pixels.
     pub fn identify(&self, index: &LedgerCopies) -> Result<Vec<KnownOriginal>> {
         let known = |marked_as| {
-            let recorded = index.recorded_pixel_digest(marked_as)?;
+            let recorded = recorded_pixel_digest(&index.ledger, marked_as)?;
             let other_pixel_digest = recorded.filter(|it| *it != self.pixel_digest);
             Ok(KnownOriginal { upload: Arc::clone(&self.upload), marked_as, other_pixel_digest })
         };
@@ -63,7 +63,8 @@ impl KnownOriginal {
 }
 
 impl Service {
-    /// Stores the reference of the original in `file`, unless this node has it.
+    /// Stores the reference of the original in `file`, unless this node has it. Returns why it was
+    /// not stored.
     ///
     /// # Errors
     /// No copy was marked from the pixels of this file.
@@ -71,7 +72,7 @@ impl Service {
         &self,
         file: Bytes,
         consistency: Consistency,
-    ) -> Result<Result<(), ReferenceError>> {
+    ) -> Result<Option<ReferenceError>> {
         let index = self.copy_index(consistency).await?;
         let offered = self.inspect_original(file).await?;
         let find = move || {
@@ -85,7 +86,7 @@ impl Service {
         };
         let (index, originals) = self.blocking(find).await?;
         let Some(store) = self.deps().references.clone() else {
-            return Ok(Err(ReferenceError::TurnedOff));
+            return Ok(Some(ReferenceError::TurnedOff));
         };
         let cost = cost::trace(originals[0].upload.file.info(), &[]);
         let add = move |_| {
@@ -93,7 +94,7 @@ impl Service {
             let add = |it: &KnownOriginal| {
                 archive.add_if_missing(it.marked_as, || Ok(Reference::new(&it.open()?)))
             };
-            originals.iter().map(add).collect()
+            originals.iter().map(add).find_map(Result::transpose).transpose()
         };
         self.run_job(cost, add).await?
     }

@@ -1,26 +1,23 @@
 //! Decides which references this node keeps, and gives the tracer access to them.
 //!
 //! A node keeps the reference of an image from its first copy on, or from when somebody sends its
-//! original. It removes the reference once every copy of that image has an erased recipient.
+//! original. It removes the reference once every copy of that image has an erased recipient. A
+//! copy of a copy counts too, because its trace needs the first original.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{Archive, IndexEntry, Reference};
 
-use super::copies::LedgerCopies;
+use super::copies::{LedgerCopies, copies_of, recorded_pixel_digest, records_of};
 use super::{Result, Service};
 use crate::references::{ReferenceError, ReferenceStore};
-
-/// Most questions about an image's copies end at the first one, so the pages are short.
-const PAGE_RECORDS: usize = 8;
 
 /// The references of this node, with the ledger that says which files they stand for.
 pub(super) struct NodeArchive<'a> {
@@ -40,7 +37,7 @@ impl Archive for NodeArchive<'_> {
     }
 
     fn id_of(&self, original: Digest) -> Result<Digest, StoreError> {
-        Ok(self.copies.recorded_pixel_digest(original)?.unwrap_or(original))
+        current_id(&self.copies.ledger, original)
     }
 
     fn originals_of(&self, id: Digest) -> Result<Vec<Digest>, StoreError> {
@@ -51,40 +48,49 @@ impl Archive for NodeArchive<'_> {
 
 impl NodeArchive<'_> {
     /// Stores the reference of the marked `file`, unless this node has it or must not keep it.
-    /// `make` is called only if the reference is needed.
+    /// `make` is called only if the reference is needed. Returns why a needed one was not stored.
     pub fn add_if_missing(
         &self,
         file: Digest,
         make: impl FnOnce() -> Result<Reference>,
-    ) -> Result<Result<(), ReferenceError>> {
+    ) -> Result<Option<ReferenceError>> {
         let ledger = &self.copies.ledger;
         let id = self.id_of(file)?;
         if self.store.read(id).is_some() || recipients(ledger, id)? != Recipients::Known {
-            return Ok(Ok(()));
+            return Ok(None);
         }
         if let Err(error) = self.store.check_room() {
-            return Ok(Err(error));
+            return Ok(Some(error));
         }
         let added = self.store.add(id, &make()?);
         // An erasure may have overtaken this request.
         remove_if_erased(self.store, ledger, id)?;
-        Ok(added)
+        Ok(added.err())
     }
 }
 
 impl Service {
-    /// Returns those of the `ids` whose reference this node lacks, and would keep.
+    /// Returns those of the `ids` whose reference this node lacks, and would keep. With
+    /// `must_verify`, it reads each reference, so that a damaged one counts too.
     pub async fn missing_references(
         &self,
         ids: Vec<Digest>,
+        must_verify: bool,
         consistency: Consistency,
     ) -> Result<Vec<Digest>> {
         let store = self.deps().references.clone();
         let find = move |ledger: &Ledger| {
             let mut missing = Vec::new();
+            let has = |id| match &store {
+                Some(store) if must_verify => store.read(id).is_some(),
+                Some(store) => store.contains(id),
+                None => false,
+            };
             for id in ids {
-                let is_present = store.as_ref().is_some_and(|store| store.contains(id));
-                if !is_present && recipients(ledger, id)? == Recipients::Known {
+                if !has(id)
+                    && recipients(ledger, id)? == Recipients::Known
+                    && !has(current_id(ledger, id)?)
+                {
                     missing.push(id);
                 }
             }
@@ -107,15 +113,15 @@ impl Service {
     }
 
     /// Stores the `reference` of the original of `copy`, whose record is committed. Runs to
-    /// completion even if this future is dropped.
+    /// completion even if this future is dropped. Returns why it was not stored.
     pub(super) async fn keep_reference(
         &self,
         copy: Record,
         reference: Reference,
         ledger: Ledger,
-    ) -> Result<Result<(), ReferenceError>> {
+    ) -> Result<Option<ReferenceError>> {
         let (Some(store), Some(id)) = (self.deps().references.clone(), copy.reference_id()) else {
-            return Ok(Ok(()));
+            return Ok(None);
         };
         let keep = move || {
             let added = store.add(id, &reference);
@@ -124,10 +130,16 @@ impl Service {
             if ledger.get(&copy.id)?.is_some() {
                 remove_if_erased(&store, &ledger, id)?;
             }
-            Ok(added)
+            Ok(added.err())
         };
         self.blocking(keep).await
     }
+}
+
+/// Returns the id under which the reference of an original is stored. `digest` is its SHA-256 or its
+/// pixel digest. The newest copy decides, because an old record has no pixel digest.
+pub(super) fn current_id(ledger: &Ledger, digest: Digest) -> Result<Digest, StoreError> {
+    Ok(recorded_pixel_digest(ledger, digest)?.unwrap_or(digest))
 }
 
 /// Returns the warning that this node has not kept the reference of an image.
@@ -187,31 +199,26 @@ fn recipients(ledger: &Ledger, id: Digest) -> Result<Recipients, StoreError> {
         }
         files.insert(copy.cover_sha256);
     }
-    // Older copies of the same files have no pixel digest.
-    for copy in files.iter().flat_map(|&file| copies_of(ledger, file)) {
-        if has_recipient(&copy?) {
-            return Ok(Recipients::Known);
+    if files.is_empty() {
+        return Ok(Recipients::None);
+    }
+    // These files may have older copies without a pixel digest, and copies of their copies.
+    let mut waiting = Vec::from_iter(files.clone());
+    while let Some(file) = waiting.pop() {
+        for record in records_of(ledger, file) {
+            let record = record?;
+            let is_child = record.parents().iter().any(|parent| parent.image == file);
+            if (is_child || record.cover_sha256 == file) && has_recipient(&record) {
+                return Ok(Recipients::Known);
+            }
+            if is_child && files.insert(record.cover_sha256) {
+                waiting.push(record.cover_sha256);
+            }
         }
     }
-    Ok(if files.is_empty() { Recipients::None } else { Recipients::Erased })
+    Ok(Recipients::Erased)
 }
 
 pub(super) fn has_recipient(copy: &Record) -> bool {
     copy.mark.as_ref().is_some_and(|mark| mark.recipient.is_some())
-}
-
-/// Returns the copies whose original has this pixel digest or this SHA-256, the newest first.
-pub(super) fn copies_of(
-    ledger: &Ledger,
-    digest: Digest,
-) -> impl Iterator<Item = Result<Record, StoreError>> {
-    let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
-    let first = ledger.list(&filter, None, PAGE_RECORDS);
-    let pages = std::iter::successors(Some(first), move |page| {
-        let last = page.as_ref().ok()?.get(PAGE_RECORDS - 1)?;
-        Some(ledger.list(&filter, Some(last), PAGE_RECORDS))
-    });
-    pages.flatten_ok().filter_ok(move |record| {
-        record.reference_id().is_some_and(|id| id == digest || record.cover_sha256 == digest)
-    })
 }

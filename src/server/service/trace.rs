@@ -160,10 +160,9 @@ impl Service {
     async fn search(&self, input: SearchInput, originals: Vec<KnownOriginal>) -> Result<Searched> {
         let store = if input.is_blind { None } else { self.deps().references.clone() };
         let cost = cost::trace(input.image.file.info(), &infos_of(&originals));
-        let (layers_max, cost) = match store {
-            Some(_) => cost::with_references(cost, self.deps().scheduler.jobs.bytes()),
-            None => (0, cost),
-        };
+        let spare_bytes = self.deps().scheduler.jobs.bytes().saturating_sub(cost);
+        let layers_max = if store.is_some() { cost::reference_layers(spare_bytes) } else { 0 };
+        let cost = cost + layers_max as u64 * cost::ORIGINAL_BYTES;
         let cache = self.deps().covers.clone();
         let status = self.status();
         let members = status.nodes.iter().map(|node| node.id.clone());
@@ -185,7 +184,7 @@ impl Service {
                     let archive = NodeArchive { store, copies: index };
                     for (known, original) in originals.iter().zip(&opened) {
                         let make = || Ok(Reference::new(original));
-                        refusal = archive.add_if_missing(known.marked_as, make)?.err().or(refusal);
+                        refusal = archive.add_if_missing(known.marked_as, make)?.or(refusal);
                     }
                     trace_with_references(index, query, &archive, layers_max)?
                 }

@@ -29,14 +29,12 @@ pub struct Findings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum SearchLimit {
     /// One step of the search has used up its time.
-    #[error(
-        "the search stopped at its limit; crop the file to one image, and trace it with its original"
-    )]
+    #[error("the search stopped at its limit; crop the file to one image, and trace it again")]
     Work,
     /// Too many recorded images resemble the suspect.
     #[error(
-        "the search was cut short: so many recorded images look alike that some of the later ones were \
-         not examined; trace the file with its original"
+        "the search was cut short: so many recorded images resemble the file that some were not \
+         examined; crop the file to one image, or add the original of one that you suspect"
     )]
     SimilarImages,
     /// An image has more copies than are scored.

@@ -1,8 +1,8 @@
 //! Traces a suspect with the references that it needs, out of an archive of any size.
 //!
 //! A first search uses only the originals of the query. If it meets images whose references it
-//! lacks, it is repeated with those, and only the last result counts. So no name escapes the check
-//! for forgeries. If named copies do not fill the suspect, the archive's candidates come next.
+//! lacks, it is repeated with those, and only the last result counts. So the check for forgeries
+//! covers each name, as far as the memory allows. If named copies do not fill the suspect, the archive's candidates come next.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ const ROUNDS_MAX: usize = 4;
 const LOOK_ALIKES_MAX: usize = 5;
 /// While nobody is named, this many candidates are tried even if the suspect hardly resembles them.
 const GUESSES: usize = 2;
-/// The most candidates that are tried in vain, while nobody is named. Each takes about half a
-/// second.
+/// The most candidates in a row that are tried in vain, while nobody is named. Each takes about a
+/// third of a second.
 const FAILURES_MAX: usize = 12;
 /// The same once somebody is named. The rest of the suspect is usually a web page.
 const FURTHER_FAILURES_MAX: usize = 3;
@@ -53,7 +53,7 @@ pub fn trace_with_references<I: CopyIndex>(
         }
         if !must_repeat {
             let mut findings = tracer.findings();
-            if is_crowded && findings.named().next().is_none() {
+            if is_crowded {
                 findings.limits.insert(SearchLimit::SimilarImages);
             }
             let searched = query.originals.iter().map(|it| it.sha256).chain(search.tried);
@@ -89,13 +89,17 @@ impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
     /// Returns the original of `file` from the reference `id`, if it is intact and fits into the
     /// memory.
     fn open(&mut self, id: Digest, file: Digest) -> Option<Arc<Original>> {
-        let original = self.archive.reference(id)?.original(file)?;
-        let layers: usize = self.loaded.iter().map(|it| it.layers.len()).sum();
-        if layers + original.layers.len() > self.layers_max {
+        let reference = self.archive.reference(id)?;
+        if reference.keypoints().count() > self.free_layers() {
             return None;
         }
+        let original = reference.original(file)?;
         self.tried.push(file);
         Some(Arc::new(original))
+    }
+
+    fn free_layers(&self) -> usize {
+        self.layers_max - self.loaded.iter().map(|it| it.layers.len()).sum::<usize>()
     }
 
     /// Loads the references of the images that `findings` has met without their originals. Returns
@@ -128,23 +132,29 @@ impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
             let is_named = tracer.has_name();
             let is_guess = !is_named && failures < GUESSES;
             if tracer.is_done() || !(candidate.is_clear() || is_guess) {
-                continue;
+                break;
             }
             if tracer.explains_most(&candidate.location.points) {
                 continue;
             }
             for file in self.archive.originals_of(candidate.id)? {
-                if failures >= if is_named { FURTHER_FAILURES_MAX } else { FAILURES_MAX } {
-                    return Ok(Candidates::Left);
-                }
                 if self.is_loaded(file) {
                     continue;
                 }
-                let Some(original) = self.open(candidate.id, file) else { continue };
-                if tracer.try_original(Arc::clone(&original))? {
-                    self.loaded.push(original);
-                } else {
-                    failures += 1;
+                let failures_max = if is_named { FURTHER_FAILURES_MAX } else { FAILURES_MAX };
+                if failures >= failures_max || self.free_layers() == 0 {
+                    return Ok(if candidate.is_clear() {
+                        Candidates::Left
+                    } else {
+                        Candidates::Tried
+                    });
+                }
+                match self.open(candidate.id, file) {
+                    Some(original) if tracer.try_original(Arc::clone(&original))? => {
+                        self.loaded.push(original);
+                        failures = 0;
+                    }
+                    Some(_) | None => failures += 1,
                 }
             }
         }

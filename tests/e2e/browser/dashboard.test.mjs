@@ -301,9 +301,10 @@ describe("three nodes", () => {
       await show(page, "trace");
       await leak(false);
       await textIs(page, ".traced .verdict", /^Has the watermark of the copy made for legal$/);
-      assert.match(await page.innerText(".traced"), /check for forgeries was skipped\. Add the original before you accuse/);
+      assert.match(await page.textContent(".traced"), /Detectionwith the original/);
+      assert.doesNotMatch(await page.textContent(".traced"), /check for forgeries|Add the original/);
       assert.match(await page.textContent("#trace-outcome"), /cropped to 5\d %/s);
-      await textIs(page, ".traced .proves", /^This does not prove who leaked it: the watermark could come from the copy itself, or from even a small version/);
+      await textIs(page, ".traced .proves", /^This does not prove who leaked it: the watermark could come from the copy itself, or from .* version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
       const [x, y] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
@@ -344,6 +345,7 @@ describe("three nodes", () => {
       await textIs(page, ".traced", /^photo\.jpgThis is the original, not a copy/);
       await page.setInputFiles("#trace-image input", white);
       await textIs(page, "#trace-outcome h2", /^Not found$/);
+      assert.doesNotMatch(await page.textContent("#trace-outcome"), /Add your unmarked original/);
       await page.setInputFiles("#trace-image input", text("notes.txt"));
       await textIs(page, "#trace-outcome .message.bad", /Could not trace the image/);
     });
@@ -1567,7 +1569,7 @@ describe("batches and formats", () => {
     const forgery = { kind: "forgery", record: copy("dora"), message: "the watermark is in the wrong image" };
     const nothing = { sha256: "0".repeat(64), records: [], leads: [forgery], images: [], warnings: [] };
     const responses = [
-      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image], findings: [finding([0, 1], [0], [0], "has the watermark of the copy made for anna, marked again for <b>bob")] },
+      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image], findings: [{ ...finding([0, 1], [0], [0], "has the watermark of the copy made for anna, marked again for <b>bob"), remedy: "add_original" }] },
       { ...nothing, match: "forgery", findings: [finding([], [], [0])] },
     ];
     await withPage(cluster.url("n1"), { width: 400 }, async (page) => {
@@ -1576,6 +1578,7 @@ describe("batches and formats", () => {
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, ".traced .verdict", /^Has the watermark of the copy made for anna, marked again for <b>bob$/);
       await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
+      assert.match(await page.innerText(".traced"), /check for forgeries was skipped\. Add the original before you accuse/);
       await textIs(page, ".traced .message:last-of-type", /evidence for <b>bob partly relies.*forged.*the name is less certain\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
@@ -1649,13 +1652,17 @@ describe("batches and formats", () => {
     });
   });
 
-  test("three originals go into one request and into the report, and four are refused", async () => {
+  test("each original becomes a reference, and up to three also go into the trace and the report", async () => {
     const anna = recordOf("2.jpg", "anna");
     const files = Array.from({ length: 4 }, (_, number) => fakeImage(`${number}.jpg`));
     await withPage(cluster.url("n1"), {}, async (page) => {
       const batches = [];
       const originalsIn = (route) => [...route.request().postData().matchAll(/name="original"; filename="(.*?)"/g)].map((match) => match[1]);
-      await page.route("**/api/v1/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
+      const references = [];
+      await page.route("**/api/references*", (route) => {
+        references.push(route.request().postData().match(/filename="(.*?)"/)[1]);
+        return route.fulfill({ json: {} });
+      });
       await page.route("**/api/v1/trace*", (route) => {
         batches.push(originalsIn(route));
         return route.fulfill({ json: batches.at(-1).includes("2.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [], ANNAS_COPY)] } : NOT_FOUND });
@@ -1664,7 +1671,8 @@ describe("batches and formats", () => {
       await show(page, "trace");
       await page.setInputFiles("#trace-original input", files);
       await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
-      await textIs(page, "#trace-outcome .message.bad", /at most 3 originals, and you have chosen 4/);
+      await textIs(page, "#trace-outcome h2", /^Not found$/);
+      assert.deepEqual(references, ["0.jpg", "1.jpg", "2.jpg", "3.jpg"]);
       await page.click("#trace-original .remove");
       await textIs(page, "#trace-outcome h2", /^Not found$/);
       await page.setInputFiles("#trace-original input", files.slice(0, 3));

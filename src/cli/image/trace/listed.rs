@@ -14,6 +14,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::problem::Code;
+use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_ops::client::{Client, ClientError, RetryError};
 use stegcluster_ops::discovery::Cluster;
@@ -21,13 +22,14 @@ use stegcluster_platform::draft::{self, Existing, PRIVATE_MODE};
 use stegcluster_types::Digest;
 
 use super::references;
+use crate::files::EscapedPath as _;
 use crate::flags::servers::image_client;
 use crate::image::original_list::{ListedOriginal, OriginalList};
 use crate::{files, interrupt, output};
 
-/// This file beside the list has the [`stamp`] of each listed file that has proved to be of no use.
+/// This file beside the list has the [`stamp`] of each listed file that no longer has its pixels.
 /// Otherwise each trace would read all overwritten exports again.
-const UNUSABLE_FILE: &str = "unusable";
+const CHANGED_FILE: &str = "changed";
 
 /// Sends the listed files to the own node, if that is a server of `client`. The user has not asked
 /// to send them, so no other server gets them. Any server can claim to belong to the user's cluster.
@@ -57,39 +59,54 @@ pub fn send_to_own_node(
 fn send(list: &OriginalList, node: &Client, consistency: Consistency) -> Result<()> {
     let listed = list.read()?;
     let ids = listed.iter().map(|entry| entry.pixel_digest).unique().collect_vec();
-    let missing = references::missing(node, &ids, consistency)?;
-    let unusable_file = list.dir().join(UNUSABLE_FILE);
-    let stored = fs::read(&unusable_file).unwrap_or_default();
-    let unusable: BTreeSet<Digest> = stored.as_chunks().0.iter().copied().map(Digest).collect();
+    let missing = references::missing(node, &ids, false, consistency)?;
+    let changed_file = list.dir().join(CHANGED_FILE);
+    let stored = fs::read(&changed_file).unwrap_or_default();
+    let changed: BTreeSet<Digest> = stored.as_chunks().0.iter().copied().map(Digest).collect();
     let needed = listed.iter().filter(|entry| missing.contains(&entry.pixel_digest));
     let present = needed.filter_map(|entry| Some((entry, stamp(entry)?)));
-    let waiting = present.filter(|(_, stamp)| !unusable.contains(stamp)).collect_vec();
+    let waiting = present.filter(|(_, stamp)| !changed.contains(stamp)).collect_vec();
     if waiting.is_empty() {
-        return Ok(());
+        return list.delete_cache();
     }
     output::eprint(&format!(
-        "sending {} that an earlier version has listed to your node, which keeps a reference of each",
+        "sending {} that an earlier version has listed to your node",
         counted(waiting.len(), "original")
     ));
-    let found_unusable = Mutex::new(Vec::new());
+    let found_changed = Mutex::new(Vec::new());
     let refusal = references::send_all(&waiting, |(entry, stamp)| {
-        let sent = unchanged_content(entry).map(|file| node.add_reference(&file, consistency));
-        match sent {
-            Some(Ok(response)) => return Ok(response.value.refusal),
-            Some(Err(error)) if !is_about_the_file(&error) => return Err(error.into()),
-            Some(Err(_)) | None => {}
+        // A file that cannot be read now waits for a later run, like one that the node rejects.
+        let Ok(file) = files::read(&entry.path, FILES_BYTES_MAX) else { return Ok(None) };
+        if has_changed(entry, &file) {
+            found_changed.lock().extend(stamp.0);
+            return Ok(None);
         }
-        found_unusable.lock().extend(stamp.0);
-        Ok(None)
+        match node.add_reference(&file, consistency) {
+            Ok(response) => Ok(response.value.refusal),
+            Err(error) if is_about_the_file(&error) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     });
-    let found_unusable = found_unusable.into_inner();
-    if !found_unusable.is_empty() {
-        let stamps = [unusable.iter().flat_map(|stamp| stamp.0).collect(), found_unusable].concat();
+    let found_changed = found_changed.into_inner();
+    if !found_changed.is_empty() {
+        let stamps = [changed.iter().flat_map(|stamp| stamp.0).collect(), found_changed].concat();
         // Without this file, the next trace only takes longer.
-        let _ = draft::write(&unusable_file, PRIVATE_MODE, &stamps, Existing::Replace);
+        let _ = draft::write(&changed_file, PRIVATE_MODE, &stamps, Existing::Replace);
     }
     if let Some(refusal) = refusal? {
-        anyhow::bail!("your node keeps no reference, because {refusal}");
+        anyhow::bail!(
+            "your node keeps no reference, because {refusal}. Change that, or delete {}",
+            list.dir().escaped()
+        );
+    }
+    let left = references::missing(node, &ids, false, consistency)?;
+    if let Some(example) = listed.iter().find(|entry| left.contains(&entry.pixel_digest)) {
+        output::eprint(&format!(
+            "your node still lacks {}, such as {}. A later trace sends each one that is back in its \
+             place, unchanged",
+            counted(left.len(), "listed original"),
+            example.path.escaped()
+        ));
     }
     list.delete_cache()
 }
@@ -106,11 +123,12 @@ fn stamp(entry: &ListedOriginal) -> Option<Digest> {
     Some(Digest::sha256_parts([&entry.pixel_digest.0, version.as_bytes()]))
 }
 
-/// Returns the listed file, if it can be read and still has the pixels that were marked.
-fn unchanged_content(entry: &ListedOriginal) -> Option<Vec<u8>> {
-    let file = files::read(&entry.path, FILES_BYTES_MAX).ok()?;
+/// Returns true if the listed `file` certainly lacks the pixels that were marked.
+fn has_changed(entry: &ListedOriginal, file: &[u8]) -> bool {
     // The pixel digest of a PNG needs decoding, so compare the cheaper digest first.
-    let is_unchanged = Digest::sha256(&file) == entry.sha256
-        || ImageFile::open(&file).and_then(ImageFile::pixel_digest).ok()? == entry.pixel_digest;
-    is_unchanged.then_some(file)
+    Digest::sha256(file) != entry.sha256
+        && match ImageFile::open(file).and_then(ImageFile::pixel_digest) {
+            Ok(digest) => digest != entry.pixel_digest,
+            Err(error) => !matches!(error, ImageError::DecoderUnavailable { .. }),
+        }
 }

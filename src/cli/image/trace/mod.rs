@@ -24,11 +24,11 @@ use stegcluster_ops::advice;
 use stegcluster_ops::client::Client;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
-use stegcluster_types::Warning;
+use stegcluster_types::{Remedy, Warning};
 
 use self::originals::Originals;
 use self::overview::ImageResult;
-use super::batch::{Batch, BatchImage, Job, Messages, Processed};
+use super::batch::{Batch, BatchImage, Job, Messages, NOT_AN_IMAGE, Processed};
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
 use crate::flags::servers::{ServersArgs, watermark_client};
@@ -71,7 +71,8 @@ pub struct TraceArgs {
     ///
     /// The pixels must be unchanged, but metadata such as keywords may differ. The node keeps a
     /// reference of each file from which a copy was marked, so later traces do not need this flag.
-    /// Of more than three files, it searches only for those that the leak resembles.
+    /// Of more than three files, it searches only for those that the leak resembles. A node that
+    /// keeps no references takes at most 16.
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
     /// Use none of the node's references
@@ -125,7 +126,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
     let cluster = args.servers.ledger_cluster()?;
-    // All requests go to one node, because each has references of its own.
+    // The requests stay with one node, because each has references of its own.
     let client = watermark_client(&cluster)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut originals = match args.originals.is_empty() {
@@ -179,13 +180,17 @@ impl Tracer<'_> {
         messages: &mut Messages,
     ) -> Result<Processed<ImageResult>> {
         let Self { args, client, .. } = *self;
-        let file = files::read_image(path, FILES_BYTES_MAX)?;
         // A saved web page has error pages and scripts with the extensions of images.
-        if source == Source::Directory && !format::is_image(&file) {
-            return Ok(Processed::Skipped { reason: "it is not an image" });
+        if source == Source::Directory && files::head(path).is_ok_and(|it| !format::is_image(&it)) {
+            return Ok(Processed::Skipped { reason: NOT_AN_IMAGE });
         }
+        let file = files::read_image(path, FILES_BYTES_MAX)?;
         let attached = self.originals.attachments(file.len() as u64, messages)?;
         let mut response = client.trace(&file, &attached, args.blind, self.consistency)?.value;
+        if response.findings.is_empty() && !args.originals.is_empty() {
+            // The node does not know of the originals that were sent beforehand.
+            response.remedy = None;
+        }
         let mut result = ImageResult::new(&response);
         let is_miss = response.matched == MatchKind::None && !response.ledger_empty;
         let is_only_counted = self.has_overview && source == Source::Directory && is_miss;
@@ -193,7 +198,7 @@ impl Tracer<'_> {
         if is_only_counted {
             let general = warnings.extract_if(.., |warning| warning.code == REFERENCE_ELSEWHERE);
             result.advice.extend(general.map(|warning| warning.message));
-            result.advice.extend(response.remedy.map(overview::advice_for_misses));
+            result.advice.extend(self.remedy(&response).map(overview::advice_for_misses));
         }
         if args.blind {
             response.warnings.push(Warning::new("blind", BLIND_CAVEAT));
@@ -225,14 +230,18 @@ impl Tracer<'_> {
 
     /// Returns the result for one image, as lines for a person.
     fn lines(&self, response: &TraceResponse) -> Vec<String> {
-        let summary = summary(response);
-        let mut lines = summary.lines();
+        let mut lines = summary(response).lines();
         let originals = self.originals.paths_in(response);
         if !originals.is_empty() {
             lines.push(format!("original: {}", originals.iter().map(|it| it.escaped()).join(", ")));
         }
-        lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
+        lines.extend(self.remedy(response).map(|remedy| advice::describe(remedy).to_owned()));
         lines
+    }
+
+    /// With `--blind`, the next step is a trace without that flag, which its caveat says.
+    fn remedy(&self, response: &TraceResponse) -> Option<Remedy> {
+        if self.args.blind { None } else { response.remedy }
     }
 
     fn report_page(&self, path: &Path, file: &[u8], response: &TraceResponse) -> Result<String> {

@@ -127,7 +127,7 @@ impl Originals {
     /// for one request.
     pub fn send_references(&mut self, client: &Client, consistency: Consistency) -> Result<()> {
         let ids = self.files.iter().map(|original| original.reference_id).collect_vec();
-        let missing = references::missing(client, &ids, consistency)?;
+        let missing = references::missing(client, &ids, true, consistency)?;
         let waiting = self.files.iter().filter(|it| missing.contains(&it.reference_id));
         let refusal = references::send_all(&waiting.collect_vec(), |original| {
             let response = client.add_reference(&original.content()?, consistency);
@@ -135,7 +135,7 @@ impl Originals {
             Ok(response.with_context(context)?.value.refusal)
         })?;
         if let Some(refusal) = refusal {
-            self.refused = references::missing(client, &ids, consistency)?;
+            self.refused = references::missing(client, &ids, false, consistency)?;
             ensure!(
                 self.refused.len() <= TRACE_ORIGINALS_MAX,
                 "--original: the node cannot search so many files, because it keeps no reference of \

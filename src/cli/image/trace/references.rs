@@ -12,15 +12,16 @@ use stegcluster_types::Digest;
 use crate::image::batch::{for_each_in_order, images_at_once};
 use crate::output;
 
-/// Returns those of the `ids` whose reference the node lacks, and needs.
+/// Like [`Client::missing_references`], for any number of `ids`.
 pub fn missing(
     client: &Client,
     ids: &[Digest],
+    must_verify: bool,
     consistency: Consistency,
 ) -> Result<BTreeSet<Digest>> {
     let mut missing = BTreeSet::new();
     for some in ids.chunks(REFERENCE_IDS_MAX) {
-        missing.extend(client.missing_references(some, consistency)?.value);
+        missing.extend(client.missing_references(some, must_verify, consistency)?.value);
     }
     Ok(missing)
 }

@@ -62,22 +62,3 @@ async function addReference(file, query) {
     return { problem: error.message };
   }
 }
-
-const pixelDigests = new WeakMap();
-
-/**
- * Returns the digest that a change of metadata leaves the same, or null if the node cannot read the
- * image.
- */
-export async function pixelDigest(file, { signal }) {
-  if (pixelDigests.has(file)) return pixelDigests.get(file);
-  const body = new FormData();
-  body.set("file", file);
-  try {
-    pixelDigests.set(file, await requestJson("/api/pixel-digest", { method: "POST", body, signal }));
-  } catch (error) {
-    if (!FILE_ERRORS.includes(error.code)) throw error;
-    pixelDigests.set(file, null);
-  }
-  return pixelDigests.get(file);
-}

@@ -4,7 +4,6 @@
 import { fileDigest, requestJson } from "./api.js";
 import { byId, h, setText } from "./dom.js";
 import { eraseButton, onErased } from "./erasure.js";
-import { pixelDigest } from "./originals.js";
 import { Outcome, onSubmit, typingPause } from "./outcome.js";
 import { dateAndTime, imageName, recipient, recordButton } from "./record.js";
 import { onShown } from "./router.js";
@@ -143,4 +142,23 @@ export function startRecords() {
     form.elements.image.value = "";
     showPage([]);
   });
+}
+
+const pixelDigests = new WeakMap();
+
+/**
+ * Returns the digest that a change of metadata leaves the same, or null if the node cannot read the
+ * image.
+ */
+async function pixelDigest(file, { signal }) {
+  if (pixelDigests.has(file)) return pixelDigests.get(file);
+  const body = new FormData();
+  body.set("file", file);
+  try {
+    pixelDigests.set(file, await requestJson("/api/pixel-digest", { method: "POST", body, signal }));
+  } catch (error) {
+    if (!["not_an_image", "too_large"].includes(error.code)) throw error;
+    pixelDigests.set(file, null);
+  }
+  return pixelDigests.get(file);
 }

@@ -43,14 +43,14 @@ const outcome = new Outcome(byId("trace-outcome"), { form });
 const upload = new DropZone(byId("trace-image"));
 const originals = new DropZone(byId("trace-original"));
 
-/** The `query` of the shown response, and the originals that were `sent` with it. */
+/** The `query` of the shown response, the originals that were `sent` with it, and whether any were chosen. */
 let shown = null;
 
 async function trace({ signal, progress, show }) {
   const query = { file: upload.file, isStale: mustReadStale(), signal, progress };
   const { response, sent, notes } = await traceWithOriginals(query, originals.files);
   signal.throwIfAborted();
-  shown = { query, sent };
+  shown = { query, sent, hasOriginals: originals.files.length > 0 };
   show(...result(response, notes));
 }
 
@@ -77,16 +77,16 @@ const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id ===
  */
 function findings(response) {
   const resolve = (finding, field) => finding[field].map((index) => response[field][index]);
-  return response.findings.map((finding) => ({ headline: finding.headline, records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
+  return response.findings.map((finding) => ({ headline: finding.headline, needsOriginal: finding.remedy === "add_original", records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
 }
 
 /**
  * Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that.
  */
-function overview(all, { ledger_empty, match }) {
+function overview(all, { ledger_empty, match, remedy }) {
   if (ledger_empty) return { heading: "The ledger is empty", explanation: "This cluster has no record of any copy. Check that this is the right cluster and data directory, or restore a backup." };
   if (!all.length) {
-    const advice = shown.sent.length ? "If" : "Add your unmarked original. If";
+    const advice = remedy === "add_original" && !shown.hasOriginals ? "Add your unmarked original. If" : "If";
     return { heading: "Not found", explanation: `No marked image was found. ${advice} the leak shows more than your image, cut off the rest. Try the largest and least changed version that you can get. A recipient may still have leaked the image.` };
   }
   const traced = all.filter((finding) => namesIn(finding).length).length;
@@ -155,22 +155,22 @@ function verdictOn(finding) {
 }
 
 /** Returns what a reader must know before acting on the names: their records, and the limits. */
-function evidence({ images, records }, response) {
+function evidence({ images, records, needsOriginal }, response) {
   const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
-  const isUnchecked = !isExact && records.some(({ mark }) => mark) && !images.some((image) => image.detection === "informed");
+  const isUnchecked = needsOriginal && !images.some((image) => image.detection === "informed");
   return [
-    isUnchecked ? note("warn", BLIND_CAVEAT) : null,
+    isUnchecked && !isExact ? note("warn", BLIND_CAVEAT) : null,
     facts([["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null]]),
     h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
     ...(isExact ? [] : [...new Set(images.flatMap((image) => image.proves ?? []))].map((text) => h("p", { class: "proves" }, sentence(text)))),
     ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
-    ...(isExact && records.length === 1 ? [] : [...new Set(images.flatMap(limits))].map((text) => note("warn", text))),
+    ...(isExact && records.length === 1 ? [] : [...new Set(images.flatMap((image) => limits(image, needsOriginal)))].map((text) => note("warn", text))),
   ];
 }
 
 /** Returns a sentence for each reason to doubt the names of an image. */
-function limits({ scores, detection, similarity }) {
-  const isBlind = detection === "blind";
+function limits({ scores, detection, similarity }, needsOriginal) {
+  const isBlind = needsOriginal && detection === "blind";
   // The periodic pattern can be forged, so say what a name is worth without it.
   const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
   const advice = isBlind ? " Add the original for stronger evidence." : "";
@@ -181,8 +181,8 @@ function limits({ scores, detection, similarity }) {
   if (similarity < SIMILARITY_WARNED) {
     const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The recipient is named only for the part that matches.";
     texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);
-  } else if (isBlind && shown.sent.length) {
-    texts.push("It was not compared with its original, which was not among those given.");
+  } else if (isBlind && shown.hasOriginals) {
+    texts.push("It was not compared with its original.");
   }
   return texts;
 }

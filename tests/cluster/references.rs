@@ -151,7 +151,7 @@ fn every_interface_traces_a_small_leak_after_the_original_is_gone() {
     let post = |path| client.form(path, &[], &[("file", &poster)]).unwrap();
     assert!(post("/api/v1/trace").ok::<TraceResponse>().is_traced());
     assert!(!post("/api/v1/trace?blind=true").ok::<TraceResponse>().is_traced());
-    let report = post("/api/v1/report").text();
+    let report = String::from_utf8(post("/api/v1/report").body).unwrap();
     assert!(report.contains("anna") && report.matches("data:image/jpeg").count() == 1);
 
     let text = sender.run(port, "trace leak.png --blind", 0);

@@ -103,8 +103,6 @@ def traces(binary: str, photos: list[np.ndarray], directory: pathlib.Path) -> Ro
         yield "the same with --blind", median_s(node, "trace", "--blind", foreign)
         is_named = bool(named(Client.of(node).trace(leak.read_bytes())[1]))
         yield "a small leak of the oldest original", median_s(node, "trace", leak) + ("" if is_named else ", NO NAME")
-        files = list(pathlib.Path(node.data_dir).glob("references/*"))
-        yield "on disk, for each original", f"{sum(file.stat().st_size for file in files) / len(files) / 1000:.0f} kB"
         multiply_index(node, 10)
         yield "a foreign image, with ten times as many entries", median_s(node, "trace", foreign)
         yield "the node's peak memory", f"{process_field(node, 'status', 'VmHWM') / 1024:.0f} MiB"
@@ -125,6 +123,8 @@ def first_copies(binary: str, photos: list[np.ndarray]) -> Rows:
         # An empty ledger needs no search for earlier watermarks.
         with_s, without_s = (statistics.mean(times[1:]) for times in times_s.values())
         yield "the first copy of a photo: with its reference; without", f"{with_s:.2f} s; {without_s:.2f} s"
+        stored = sum(file.stat().st_size for file in pathlib.Path(keeping.data_dir).glob("references/*"))
+        yield "a reference on disk, with its entry", f"{stored / len(photos) / 1000:.0f} kB"
 
 
 def main() -> None:

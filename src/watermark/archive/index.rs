@@ -38,6 +38,8 @@ const DISTANCE_MAX: u32 = 19;
 const DISTANCE_WIDTH: f32 = 16.0;
 /// This many of the best matches each propose a transform.
 const SEEDS: usize = 16;
+/// This many of the best matches choose among those seeds.
+const VOTERS: usize = 128;
 /// How far the change of scale and the rotation of a match may be from a seed's, in their steps.
 const SCALE_ERROR_MAX: u8 = 9;
 const ANGLE_ERROR_MAX: u8 = 20;
@@ -198,20 +200,29 @@ pub(crate) struct Location {
     pub outline: Option<Quad>,
 }
 
+/// The keypoints of a suspect that have one word.
+#[derive(Clone, Default)]
+struct List {
+    signatures: Vec<Signature>,
+    places: Vec<Place>,
+}
+
 /// The keypoints of a suspect, by word.
 pub(crate) struct InvertedFile {
-    lists: Vec<Vec<(Signature, Place)>>,
+    lists: Vec<List>,
     /// See [`position_step`].
     step: f64,
 }
 
 impl InvertedFile {
     pub fn new(suspect: &Features) -> Self {
-        let mut lists = vec![Vec::new(); LISTS];
+        let mut lists = vec![List::default(); LISTS];
         for (keypoint, descriptor) in izip!(&suspect.keypoints, &suspect.descriptors) {
             let place = Place::new(keypoint, suspect.size);
             for code in codes(descriptor, WORDS_PER_KEYPOINT) {
-                lists[list_of(keypoint, code)].push((code.signature, place));
+                let list = &mut lists[list_of(keypoint, code)];
+                list.signatures.push(code.signature);
+                list.places.push(place);
             }
         }
         Self { lists, step: position_step(suspect.size) }
@@ -225,8 +236,9 @@ impl InvertedFile {
             || self.matches(postings.as_chunks().0),
         );
         matches.sort_unstable_by_key(|it| it.distance);
+        let voters = &matches[..matches.len().min(VOTERS)];
         let seeds = matches.iter().take(SEEDS);
-        let Some(seed) = seeds.max_by_key(|seed| seed.supporters(&matches).count()) else {
+        let Some(seed) = seeds.max_by_key(|seed| seed.supporters(voters).count()) else {
             return Location::default();
         };
         // One blob gives several keypoints, which are no further evidence.
@@ -242,21 +254,21 @@ impl InvertedFile {
 
     #[inline(always)]
     fn matches(&self, postings: &[[u8; POSTING_BYTES]]) -> Vec<Match> {
-        let mut matches = Vec::new();
+        let mut matches = Vec::with_capacity(postings.len());
         for Posting { list, signature, place } in postings.iter().map(Posting::from_bytes) {
             let Some(list) = self.lists.get(list) else { break };
-            let mut distance = DISTANCE_MAX + 1;
-            let mut nearest = None;
-            for (other, to) in list {
+            // With the index in its low bits, the minimum needs no branch.
+            let mut nearest = u32::MAX;
+            for (index, other) in list.signatures.iter().enumerate() {
                 let [plain, mirrored] = signature.distances(*other);
-                if plain.min(mirrored) < distance {
-                    distance = plain.min(mirrored);
-                    nearest = Some((to, mirrored < plain));
-                }
+                nearest = nearest.min(plain.min(mirrored) << u16::BITS | index as u32);
             }
-            if let Some((&to, is_mirrored)) = nearest {
+            let distance = nearest >> u16::BITS;
+            if distance <= DISTANCE_MAX {
+                let index = usize::from(nearest as u16);
+                let is_mirrored = signature.distances(list.signatures[index])[0] != distance;
                 let from = if is_mirrored { place.mirrored() } else { place };
-                matches.push(Match { from, to, is_mirrored, distance });
+                matches.push(Match { from, to: list.places[index], is_mirrored, distance });
             }
         }
         matches

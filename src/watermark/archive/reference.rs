@@ -18,8 +18,8 @@ use crate::vision::chroma::{Chroma, ChromaPlane};
 use crate::vision::sift::Features;
 use crate::vision::sift::packed::PackedFeatures;
 
-/// The JPEG quality of a photo's luma.
-const LUMA_QUALITY: u8 = 90;
+/// The JPEG quality of the luma. `make bench-marks` has the same rates with it as with the original.
+const LUMA_QUALITY: u8 = 80;
 /// A trace only compares the chroma's means over large cells.
 const CHROMA_QUALITY: u8 = 75;
 /// The most keypoints of all layers together.

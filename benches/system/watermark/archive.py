@@ -29,7 +29,7 @@ from trials import generator
 PIXELS = 12e6
 REPEATS = 3
 # From src/server/references/index.rs and src/watermark/archive/index.rs.
-ID_BYTES, CHECKSUM_BYTES, ENTRY_BYTES, INDEX_VERSION = 32, 4, 14_002, 1
+ID_BYTES, CHECKSUM_BYTES, ENTRY_BYTES, INDEX_VERSION = 32, 4, 11_202, 1
 
 Rows = Iterator[tuple[str, str]]
 

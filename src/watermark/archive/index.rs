@@ -19,7 +19,8 @@ use crate::vision::homography::{Homography, Point, Quad, distance, rectangle};
 use crate::vision::sift::packed::PackedFeatures;
 use crate::vision::sift::{Features, Keypoint};
 
-const POSTINGS_MAX: usize = 1000;
+/// The most keypoints of all layers of a reference. The time of a scan grows with it.
+pub(crate) const POSTINGS_MAX: usize = 800;
 const POSTING_BYTES: usize = 14;
 /// A dark and a bright keypoint never match, so each word has two lists.
 const LISTS: usize = 2 * WORDS;
@@ -31,7 +32,7 @@ const STEPS_PER_OCTAVE: f32 = 16.0;
 const ANGLE_STEPS: f32 = 256.0;
 
 /// A keypoint of the suspect is listed under this many words, because a leak changes it.
-const WORDS_PER_KEYPOINT: usize = 4;
+const WORDS_PER_KEYPOINT: usize = 3;
 /// The most bits in which the signatures of a match differ.
 const DISTANCE_MAX: u32 = 19;
 /// A match counts less with its distance, by a Gaussian of this width.

@@ -13,20 +13,18 @@ use stegcluster_types::Digest;
 
 use crate::archive::Archive;
 use crate::archive::index::{InvertedFile, Location};
-use crate::vision::homography::{Point, centroid, contains, lerp, signed_area};
+use crate::vision::homography::{Point, contains, signed_area};
 use crate::vision::sift::Features;
 
-/// A score that chance hardly gives. In 80 hard leaks, no other of 2,000 images had more than 2.4.
+/// A score that chance hardly gives. In 80 hard leaks, no other of 2,000 images had half of it.
 const CLEAR_SCORE_MIN: f32 = 5.0;
 /// The suspect's long side has this many of the cells by which a group knows its part.
 const CELLS: f64 = 48.0;
 /// A candidate joins a group that has more than this share of its points.
 const SHARED_POINTS_MIN: f64 = 0.33;
-/// An outline is enlarged by this factor, because it is only rough.
-const OUTLINE_MARGIN: f64 = 1.03;
 /// Each cell of the group's part outside an outline makes its candidate less likely by this much.
-/// Like the three values above, it was tuned on 120 leaks of photos that had 100 crops each.
-const OUTSIDE_CELL_NATS: f64 = 0.3;
+/// Like the two values above, it was tuned on 160 leaks of photos that had 100 crops each.
+const OUTSIDE_CELL_NATS: f64 = 0.5;
 
 /// A reference that a suspect may show.
 #[derive(Debug, Clone)]
@@ -73,8 +71,13 @@ fn order(mut candidates: Vec<Candidate>, size: [f64; 2]) -> Vec<Candidate> {
         groups[index].part.extend(cells);
         groups[index].members.push(candidate);
     }
-    let ranked = groups.into_iter().flat_map(|group| group.into_sorted().enumerate());
-    ranked.sorted_by_key(|(rank, _)| *rank).map(|(_, it)| it).chain(unclear).collect()
+    // A small part gets more turns, because a blind search finds the watermark of most large ones.
+    let with_turns = |group: Group| {
+        let cell_count = group.part.len();
+        group.into_sorted().enumerate().map(move |(rank, member)| (rank * cell_count, member))
+    };
+    let turns = groups.into_iter().flat_map(with_turns).sorted_by_key(|(turn, _)| *turn);
+    turns.map(|(_, member)| member).chain(unclear).collect()
 }
 
 /// The candidates that fit one part of the suspect.
@@ -87,14 +90,13 @@ struct Group {
 
 impl Group {
     /// Returns the members, the likeliest first. A leak shows nothing beyond its original, and
-    /// usually most of it. So a small outline that contains the group's part is best.
+    /// usually most of it. So the best outline contains the group's part, and is small for its score.
     fn into_sorted(self) -> impl Iterator<Item = Candidate> {
         let misfit = |Candidate { location, .. }: &Candidate| {
             let Some(outline) = location.outline else { return f64::INFINITY };
-            let widened = outline.map(|corner| lerp(centroid(&outline), corner, OUTLINE_MARGIN));
-            let outside = self.part.values().filter(|point| !contains(&widened, **point));
-            let area_per_match = signed_area(&outline).abs() / f64::from(location.score);
-            area_per_match.ln() + OUTSIDE_CELL_NATS * outside.count() as f64
+            let outside = self.part.values().filter(|point| !contains(&outline, **point));
+            let looseness = signed_area(&outline).abs() / f64::from(location.score).powi(2);
+            looseness.ln() + OUTSIDE_CELL_NATS * outside.count() as f64
         };
         let misfits = self.members.iter().map(misfit).collect_vec();
         let pairs = misfits.into_iter().zip(self.members);
@@ -116,14 +118,14 @@ mod tests {
 
     #[test]
     fn parts_of_the_suspect_take_turns_and_the_tightest_outline_leads_each() {
-        let poster = candidate(0, 300.0, [0.0, 20.0], 0..20);
+        let poster = candidate(0, 300.0, [0.0, 25.0], 0..25);
         let whole = candidate(1, 20.0, [30.0, 40.0], 30..40);
         let crop = candidate(2, 25.0, [30.0, 34.0], 30..34);
         let wider = candidate(3, 22.0, [25.0, 48.0], 30..40);
-        let chance = candidate(4, 2.0, [20.0, 25.0], 20..25);
+        let chance = candidate(4, 2.0, [25.0, 30.0], 25..30);
         let candidates = [vec![chance, wider, crop, whole], vec![poster; 100]].concat();
         let order = order(candidates, [CELLS; 2]).iter().map(|it| it.id.0[0]).collect_vec();
-        assert_eq!(order[..6], [0, 1, 0, 3, 0, 2]);
+        assert_eq!(order[..6], [0, 1, 3, 2, 0, 0]);
         assert_eq!((order.len(), order.last()), (104, Some(&4)));
     }
 }

@@ -10,7 +10,7 @@ use stegcluster_imaging::decode::Image;
 use stegcluster_imaging::{jpeg, png};
 use stegcluster_types::Digest;
 
-use crate::archive::index::{self, IndexEntry};
+use crate::archive::index::{self, IndexEntry, POSTINGS_MAX};
 use crate::signal::frame::Frame;
 use crate::suspect::decode_own_copy;
 use crate::verify::original::{Layer, Original};
@@ -22,10 +22,8 @@ use crate::vision::sift::packed::PackedFeatures;
 const LUMA_QUALITY: u8 = 80;
 /// A trace only compares the chroma's means over large cells.
 const CHROMA_QUALITY: u8 = 75;
-/// The most keypoints of all layers together.
-const KEYPOINTS_MAX: usize = 1180;
 
-/// What a trace needs of an original, in about 500 kB: its luma at about 2 megapixels, its
+/// What a trace needs of an original, in about 300 kB: its luma at about 2 megapixels, its
 /// reduced chroma, and its coarse keypoints. **It shows the unmarked image, so keep it private.**
 #[derive(Debug, Clone)]
 pub struct Reference {
@@ -44,7 +42,7 @@ struct StoredLayer {
 impl Reference {
     /// Compresses `original`, and finds its keypoints.
     pub fn new(original: &Original) -> Self {
-        let count = KEYPOINTS_MAX / original.layers.len();
+        let count = POSTINGS_MAX / original.layers.len();
         let store = |layer: &Layer| StoredLayer {
             keypoints: PackedFeatures::new(&Features::coarse(&layer.image()), count),
             luma: encode_luma(&layer.luma),

@@ -24,7 +24,7 @@ const LOOK_ALIKES_MAX: usize = 5;
 const GUESSES: usize = 2;
 /// The most candidates in a row that are tried in vain, while nobody is named. Each takes about a
 /// third of a second.
-const FAILURES_MAX: usize = 12;
+const FAILURES_MAX: usize = 20;
 /// The same once somebody is named. The rest of the suspect is usually a web page.
 const FURTHER_FAILURES_MAX: usize = 3;
 

@@ -32,6 +32,7 @@ impl Consensus {
         let tick = Duration::from_millis(timings.heartbeat_interval_ms);
         let mut views = self.views();
         let mut peers = self.checks.peers.subscribe();
+        let mut conditions = self.ctx.health.subscribe();
         let mut progress: Option<ProgressTracker> = None;
         loop {
             let view = self.view();
@@ -61,6 +62,7 @@ impl Consensus {
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 _ = peers.changed() => {}
+                _ = conditions.changed() => {}
                 () = tokio::time::sleep(if is_new { NEW_LEADER_TICK } else { tick }) => {}
             }
         }

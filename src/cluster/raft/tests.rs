@@ -97,10 +97,14 @@ async fn node_waits_between_campaigns_that_nobody_wins() {
 #[tokio::test]
 async fn leader_reports_no_commits_while_it_refuses_writes() {
     let consensus = single_node().await;
-    let mut views = consensus.views();
+    let reports = async |commits: bool| {
+        let mut views = consensus.views();
+        let reported = views.wait_for(|view| view.is_committing() == commits);
+        tokio::time::timeout(Duration::from_secs(30), reported).await.unwrap().unwrap();
+    };
     for (condition, commits) in [(NodeCondition::NoQuorum, false), (NodeCondition::Healthy, true)] {
-        views.wait_for(|view| view.is_committing() != commits).await.unwrap();
+        reports(!commits).await;
         consensus.ctx.health.set(condition);
-        views.wait_for(|view| view.is_committing() == commits).await.unwrap();
+        reports(commits).await;
     }
 }

@@ -124,6 +124,29 @@ fn leadership_moves_by_command_without_a_failed_request() {
 }
 
 #[test]
+fn only_a_node_that_is_cut_off_passes_a_transfer_on() {
+    let cluster = Cluster::formed(3, WAN_TIMINGS);
+    let first = cluster.wait_healthy();
+    let [old, second, third] = [0, 1, 2].map(|step| &cluster.nodes[(first + step) % 3]);
+    let post = |path, body: &str| old.client.post(path, &[], body.as_bytes()).unwrap();
+    let to = |name: &str| format!(r#"{{"to":"{name}"}}"#);
+
+    let one_link = format!(r#"{{"action":"isolate","peers":["{}"]}}"#, third.name);
+    assert_eq!(post("/admin/faults", &one_link).status, 200);
+    assert_eq!(transfer(&old.client, &to(&second.name)).node.as_str(), old.name);
+
+    assert_eq!(post("/admin/faults", r#"{"action":"isolate"}"#).status, 200);
+    for body in [String::new(), to(&old.name)] {
+        let refusal =
+            String::from_utf8_lossy(&post("/admin/transfer-leader", &body).body).into_owned();
+        assert!(refusal.contains(&format!("an injected fault keeps {} ", old.name)), "{refusal}");
+    }
+    let response = transfer(&old.client, &to(&third.name));
+    assert_eq!(response.node.as_str(), third.name);
+    assert_eq!(response.transfer.unwrap().new_leader.as_str(), third.name);
+}
+
+#[test]
 fn stopping_leader_fails_no_request_that_any_node_accepted() {
     let mut cluster = Cluster::formed(3, WAN_TIMINGS);
     let old = cluster.wait_healthy();

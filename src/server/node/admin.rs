@@ -306,6 +306,13 @@ impl AdminExecutor {
                 tracing::warn!("restored: serving clients and peers again");
                 Ok("serving clients and peers again".to_owned().into())
             }
+            (AdminOp::TransferLeader(_), None) if self.is_cut_off() => {
+                Err(AdminError::Unavailable(format!(
+                    "an injected fault keeps {} from reaching a working leader; restore it, name \
+                     another node as the new leader, or ask another node",
+                    replica.config.id
+                )))
+            }
             (AdminOp::TransferLeader(_), None) => {
                 run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
             }
@@ -325,11 +332,23 @@ impl AdminExecutor {
 
     /// Returns the node that must execute `op`, unless any member can.
     fn executor_of<'a>(&self, op: &'a AdminOp) -> Option<&'a NodeName> {
+        op.node().or_else(|| op.successor().filter(|_| self.is_cut_off()))
+    }
+
+    /// Returns true if an injected fault keeps this node from a leader that has a quorum.
+    fn is_cut_off(&self) -> bool {
         let gate = self.replica.links.faults();
         let view = self.replica.views.borrow();
-        // A node with a cut link may neither know the leader nor reach it. The successor must do both.
-        let has_cut_link = view.members.iter().any(|member| gate.dropped(&member.name).is_some());
-        if has_cut_link { op.node().or(op.successor()) } else { op.node() }
+        let is_cut = |member: &Member| {
+            member.name != self.replica.config.id && gate.dropped(&member.name).is_some()
+        };
+        match view.leader_member() {
+            Some(_) if view.is_leader() => {
+                view.voters().filter(|voter| is_cut(voter)).count() * 2 >= view.voters().count()
+            }
+            Some(leader) => is_cut(leader),
+            None => view.members.iter().any(is_cut),
+        }
     }
 
     /// Forwards an admin request to the node that must execute it.

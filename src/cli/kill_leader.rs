@@ -54,7 +54,7 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct KillLeaderArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)
+    /// How the leader fails: crash (as by SIGKILL), term (SIGTERM) or freeze (SIGSTOP)
     #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Crash)]
     signal: KillSignal,
     /// Restart the old leader if nothing else does, and wait until it is up to date

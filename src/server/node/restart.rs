@@ -20,7 +20,8 @@ use stegcluster_platform::executable;
 use stegcluster_platform::local_node::{LocalNode, ProcessKind, announced};
 
 /// The signal with which a supervised node ends itself in an injected crash. It has no handler, so
-/// the kernel treats it like SIGKILL. But the supervisor can tell it from a real crash.
+/// the kernel ends all threads at once and dumps no core, as for SIGKILL. But the supervisor can
+/// tell it from a real crash.
 pub const REQUESTED_CRASH: Signal = Signal::USR2;
 
 /// Who starts a node again after an injected fault has stopped it.

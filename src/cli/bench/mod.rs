@@ -25,6 +25,7 @@ use crate::exit;
 use crate::flags::duration;
 use crate::flags::servers::{OUTAGE_TIMEOUT, Target, TargetArgs, in_test_run};
 use crate::image::passphrase;
+use crate::run_report::bench::Attempts;
 use crate::run_report::{self, ReportArgs};
 use crate::{files, interrupt, output, process};
 
@@ -136,7 +137,8 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
-    report_file.write(|| run_report::bench::html(&report, &totals.slices(), !args.no_retry))?;
+    let attempts = if args.no_retry { Attempts::One } else { Attempts::WithRetries };
+    report_file.write(|| run_report::bench::html(&report, &totals.slices(), attempts))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }

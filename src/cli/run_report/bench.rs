@@ -19,9 +19,15 @@ const SAME_FAULT_S_MAX: f64 = 1.0;
 /// The title of the page.
 pub const TITLE: &str = "Load test";
 
-/// Returns the page. `slices` has the buckets of the chart. `has_retries` is false if each request
-/// had only one attempt.
-pub fn html(report: &BenchReport, slices: &[TimeBucket], has_retries: bool) -> String {
+/// How often a request of the run could be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attempts {
+    One,
+    WithRetries,
+}
+
+/// Returns the page. `slices` has the buckets of the chart.
+pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> String {
     let failed = report.counts.failed;
     let verdict = match (failed, report.requests) {
         (_, 0) => "no request was completed".to_owned(),
@@ -83,7 +89,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket], has_retries: bool) -> S
             verdict nor the exit code.",
         chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
         results: html! { (incident_table(&incidents)) (nodes(report)) },
-        details: details(report, has_retries),
+        details: details(report, attempts),
     };
     page.html()
 }
@@ -175,8 +181,8 @@ fn incident_table(incidents: &[Incident]) -> Markup {
     }
 }
 
-fn details(report: &BenchReport, has_retries: bool) -> Markup {
-    let (failed, median) = if has_retries {
+fn details(report: &BenchReport, attempts: Attempts) -> Markup {
+    let (failed, median) = if attempts == Attempts::WithRetries {
         (
             "The request got no successful response, even after its retries on other nodes.",
             "The median. Half of the successful requests took at most this long, with their retries.",
@@ -230,8 +236,8 @@ mod tests {
 
     #[test]
     fn page_mentions_retries_only_if_the_run_had_them() {
-        for has_retries in [true, false] {
-            assert_eq!(html(&report(9.0), &[], has_retries).contains("retr"), has_retries);
+        for (attempts, has_retries) in [(Attempts::WithRetries, true), (Attempts::One, false)] {
+            assert_eq!(html(&report(9.0), &[], attempts).contains("retr"), has_retries);
         }
     }
 
@@ -248,7 +254,7 @@ mod tests {
         run.counts.failed = 45;
         run.counts.ok = 4455;
         run.failures.insert("<script>".to_owned(), 45);
-        let page = html(&run, &[], true);
+        let page = html(&run, &[], Attempts::WithRetries);
         for part in
             ["45 of 4500 requests failed", "(1.00 %)</td><td>NOT MET", "n2 leads", "was due"]
         {
@@ -257,7 +263,7 @@ mod tests {
         let behind = html(
             &BenchReport { fell_behind: true, rate_rps: Some(15.0), ..report(9.0) },
             &[],
-            true,
+            Attempts::WithRetries,
         );
         assert!(behind.contains("fell behind") && !behind.contains("class=\"good\""), "{behind}");
         assert!(!page.contains("n1 leads") && !page.contains("<script>"), "{page}");

@@ -108,7 +108,11 @@ pub struct MarkArgs {
     /// name with its mail address. A list that can be read in two ways is rejected.
     #[arg(long, value_name = "FILE")]
     for_file: Option<PathBuf>,
-    /// Name of the image in the ledger [default: its file name, with its subdirectories]
+    /// Name of the image in the ledger [default: its path below the directory argument, or its
+    /// file name]
+    ///
+    /// Images that would share a title also get the directories that tell them apart, or else a
+    /// number. Those directories are arguments, or are below the working directory.
     #[arg(long, value_name = "TEXT")]
     title: Option<Title>,
     /// The directory for the copies; `-` writes a single copy to standard output [default: the

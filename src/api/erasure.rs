@@ -16,6 +16,10 @@ pub struct ForgetRequest {
     /// `Name <>` the one without a mail address.
     #[serde(rename = "for")]
     pub recipient: Recipient,
+    /// True if `for` is the text of a record. A name without a mail address then means `Name <>`,
+    /// and never a namesake.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
     /// True to erase nothing. The response then says what the same request would erase, and its
     /// `complete` is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -48,5 +52,9 @@ pub struct ForgetResponse {
     /// erased.
     pub ids_with_name: Vec<RecordId>,
     /// Up to 10 records that keep a title or a recipient which may be another spelling of the name.
+    /// Each spelling has one record, and recipients come first.
     pub similar: Vec<RecordId>,
+    /// True if there are more spellings than `similar` lists.
+    #[serde(default)]
+    pub more_similar: bool,
 }

@@ -34,7 +34,8 @@ pub enum NameError {
 #[schema(min_length = 1, max_length = 200)]
 pub struct Recipient(String);
 
-/// Tells people which image a copy shows. The default is the original's file name.
+/// Tells people which image a copy shows. The default is the original's file name. The command
+/// and the dashboard add its subdirectories below the directory that they were given.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schema(min_length = 1, max_length = 200)]
@@ -163,6 +164,11 @@ impl Recipient {
     /// Returns the request that [selects](Self::selects) nobody but this recipient.
     pub fn selector(&self) -> String {
         format!("{} <{}>", self.name(), self.address().unwrap_or_default())
+    }
+
+    /// Returns the [selector](Self::selector) as a request. It may be too long for a record.
+    pub fn without_namesakes(&self) -> Self {
+        Self(self.selector())
     }
 
     /// Returns true if `text` has the name as whole words, ignoring case and punctuation. For

@@ -57,7 +57,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     let timeout = SCRUB_TIMEOUT * 2;
     let client = connect(servers.ledger_cluster()?.private_admin_servers()?, timeout);
     require_quorum(&client)?;
-    let request = ForgetRequest { recipient: args.recipient, preview: false };
+    let request = ForgetRequest { recipient: args.recipient, exact: false, preview: false };
     let response = client.with_attempt_timeout(timeout).forget(&request);
     let response = response.context("the erasure is not confirmed")?;
     output::reserve_stdout_for_json(args.json);
@@ -91,7 +91,10 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
         output::error(&format!("{node} may still have the name: it {reason}"));
     }
     if !response.unconfirmed.is_empty() {
-        output::eprint("fix that, and repeat this command");
+        // By then, the plain name may select a namesake.
+        let selector = response.erased.as_ref().map(Recipient::selector);
+        let with = selector.map(|it| format!(" with --for {}", shell_word(&it)));
+        output::eprint(&format!("fix that, and repeat this command{}", with.unwrap_or_default()));
     }
     if !response.ids_with_name.is_empty() {
         output::error(&format!(
@@ -101,10 +104,11 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
         ));
     }
     if !response.similar.is_empty() {
+        let more = if response.more_similar { ", and more with other spellings" } else { "" };
         output::error(&format!(
-            "a similar title or recipient was kept: {}; look at each with `stegcluster records get \
-             ID`. If it is the same person, repeat this command with that spelling. A recipient \
-             without an address is 'Name <>'",
+            "a similar title or recipient was kept: {}{more}; look at each with `stegcluster \
+             records get ID`. If it is the same person, repeat this command with that spelling. A \
+             recipient without an address is 'Name <>'",
             response.similar.iter().join(", ")
         ));
     }

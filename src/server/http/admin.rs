@@ -95,10 +95,12 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     ),
 )]
 pub async fn forget(admin: AdminRequest, request: ForgetRequest) -> HttpResult {
-    let response = if request.preview {
-        admin.service.preview_erasure(request.recipient).await?
+    let ForgetRequest { recipient, exact, preview } = request;
+    let name = if exact { recipient.without_namesakes() } else { recipient };
+    let response = if preview {
+        admin.service.preview_erasure(name).await?
     } else {
-        admin.service.forget(request.recipient, admin.by).await?
+        admin.service.forget(name, admin.by).await?
     };
     Ok(reply::ok(&response))
 }

@@ -10,7 +10,7 @@ use stegcluster_api::file_name::decode_encoded_word;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::record::{
-    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Watermark,
+    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Title, Watermark,
 };
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
@@ -25,6 +25,12 @@ use super::{Result, Service, ServiceError};
 const IDS_REPORTED_MAX: usize = 10;
 /// The longest list in [`ForgetResponse::namesakes`].
 const NAMESAKES_REPORTED_MAX: usize = 100;
+
+/// The fields to erase, and the response that describes them.
+struct ErasurePlan {
+    all: Erasure,
+    response: ForgetResponse,
+}
 
 impl Service {
     /// Erases the one recipient that `name` selects, and every title that contains the name or the
@@ -64,12 +70,12 @@ impl Service {
     /// Returns what [`Self::forget`] would erase now, and changes nothing.
     pub async fn preview_erasure(&self, name: Recipient) -> Result<ForgetResponse> {
         self.require_lasting_ledger()?;
-        Ok(self.plan_erasure(name).await?.1)
+        Ok(self.plan_erasure(name).await?.response)
     }
 
     /// Commits the erasure records.
     async fn erase(&self, name: Recipient, by: &Option<TokenName>) -> Result<ForgetResponse> {
-        let (all, response) = self.plan_erasure(name).await?;
+        let ErasurePlan { all, response } = self.plan_erasure(name).await?;
         // The last erasure has a recipient. Until it is stored, a retry still finds the address.
         for erasure in batches(&all).rev() {
             let blank =
@@ -81,8 +87,8 @@ impl Service {
         Ok(response)
     }
 
-    /// Returns the fields to erase, and the response that describes them.
-    async fn plan_erasure(&self, name: Recipient) -> Result<(Erasure, ForgetResponse)> {
+    /// Finds what an erasure of `name` concerns.
+    async fn plan_erasure(&self, name: Recipient) -> Result<ErasurePlan> {
         self.deps().ledger.barrier().await?;
         let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
         let namesakes = Arc::clone(&self.inner.namesakes);
@@ -92,12 +98,14 @@ impl Service {
         if people.len() > 1 {
             let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
             let response = ForgetResponse { namesakes: namesakes.collect(), ..Default::default() };
-            return Ok((Erasure::default(), response));
+            return Ok(ErasurePlan { all: Erasure::default(), response });
         }
         let erased = people.pop();
         let scan = NameScan::new(erased.clone().unwrap_or(name));
-        let Matches { all, ids_with_name, similar } =
+        let Matches { all, ids_with_name, similar_recipients, similar_titles } =
             self.blocking(move || scan.run(&ledger)).await?;
+        let mut spellings = similar_recipients.ids().chain(similar_titles.ids()).unique();
+        let similar = spellings.by_ref().take(IDS_REPORTED_MAX).collect();
         let [recipients, titles] = [&all.recipients, &all.titles].map(|ids| ids.len() as u64);
         let response = ForgetResponse {
             erased,
@@ -105,9 +113,10 @@ impl Service {
             titles,
             ids_with_name,
             similar,
+            more_similar: spellings.next().is_some(),
             ..Default::default()
         };
-        Ok((all, response))
+        Ok(ErasurePlan { all, response })
     }
 }
 
@@ -134,7 +143,30 @@ struct Matches {
     /// The fields to erase, which may be more than one record can list.
     all: Erasure,
     ids_with_name: Vec<RecordId>,
-    similar: Vec<RecordId>,
+    similar_recipients: Spellings<Person>,
+    similar_titles: Spellings<Title>,
+}
+
+/// The first record of each spelling. Keeps one more than are reported, which shows that there are
+/// more.
+struct Spellings<T>(Vec<(T, RecordId)>);
+
+impl<T> Default for Spellings<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: PartialEq> Spellings<T> {
+    fn add(&mut self, spelling: T, id: &RecordId) {
+        if self.0.len() <= IDS_REPORTED_MAX && self.0.iter().all(|(known, _)| *known != spelling) {
+            self.0.push((spelling, id.clone()));
+        }
+    }
+
+    fn ids(self) -> impl Iterator<Item = RecordId> {
+        self.0.into_iter().map(|(_, id)| id)
+    }
 }
 
 impl NameScan {
@@ -169,10 +201,11 @@ impl NameScan {
         if in_title == Occurrence::Certain {
             matches.all.titles.push(mark.id);
         }
-        let is_similar = in_title == Occurrence::Possible
-            || !is_own && mark.recipient.as_ref().is_some_and(|other| self.may_be_same(other));
-        if is_similar && matches.similar.len() < IDS_REPORTED_MAX {
-            matches.similar.push(id.clone());
+        if let Some(title) = title.filter(|_| in_title == Occurrence::Possible) {
+            matches.similar_titles.add(title.clone(), &id);
+        }
+        if let Some(other) = mark.recipient.as_ref().filter(|it| !is_own && self.may_be_same(it)) {
+            matches.similar_recipients.add(other.person(), &id);
         }
         // Include records that were erased before, so that a rerun reports them too.
         if (is_own || owner.is_none())
@@ -315,6 +348,27 @@ mod tests {
             assert_eq!(erase_beside(name, other, "a.png").await, (0, 1), "{name} in {other}");
         }
         assert_eq!(erase_beside("client-1", "client-10", "a.png").await, (0, 0));
+    }
+
+    #[tokio::test]
+    async fn each_similar_spelling_is_reported_once() {
+        let fixture = TestService::new();
+        let mut count = 0;
+        let mut report_after = async |recipient: String| {
+            count += 1;
+            let mut record = mark_record(&format!("r{count}"), &recipient);
+            record.mark.as_mut().unwrap().title = Some("a.png".parse().unwrap());
+            fixture.ledger.insert(record).await;
+            let found = fixture.service.preview_erasure("Tom".parse().unwrap()).await.unwrap();
+            (found.similar.len(), found.more_similar)
+        };
+        for _ in 0..12 {
+            assert_eq!(report_after("Tom Weber".to_owned()).await, (1, false));
+        }
+        for spellings in 2..=12 {
+            let report = report_after(format!("Tom No {spellings}")).await;
+            assert_eq!(report, (spellings.min(10), spellings > 10));
+        }
     }
 
     #[tokio::test]

@@ -1,7 +1,9 @@
-//! The response of `GET /api/last-backup`.
+//! What a node tells its dashboard about backups.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use crate::record::ChainHead;
 
 /// What the last backup of a node lacks. A node knows only the backups that were made from it, or
 /// restored into it, and that their client has reported as saved.
@@ -11,4 +13,21 @@ pub struct LastBackup {
     pub exists: bool,
     /// The number of marked copies that were made since that backup. Without one, all copies.
     pub newer_copies: u64,
+}
+
+/// The result of the checks of `backup create`, for a client that cannot make them itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupReport {
+    /// The size of the backup, which ends where this report begins.
+    pub bytes: u64,
+    /// The number of records in the file.
+    pub records: u64,
+    /// The value for `backup verify --head`.
+    pub head: String,
+    /// The body for `POST /admin/backup/saved`.
+    pub committed: ChainHead,
+    /// The fingerprint of the secret that a restore needs, if it needs one.
+    pub needed_secret: Option<String>,
+    /// Why the file does not restore everything. `None` if it does.
+    pub defect: Option<String>,
 }

@@ -324,6 +324,11 @@ fn node_counts_the_copies_since_the_last_backup_that_was_saved() {
     };
     let mut office = Office::new();
     office.expect("$S mark kit/a.png --for anna; ! $S backup create --out - > /dev/full", 0, "");
+    office.expect(
+        "$S backup create --out - > /dev/null && $S backup create --out /dev/null",
+        0,
+        "",
+    );
     assert_eq!(last_backup(&office), (false, 1));
     // The second copy has a parent, and counts once all the same.
     office.expect("$S backup create --out b; $S mark kit/a.anna.png --for bob", 0, "");

@@ -24,8 +24,7 @@ const MAX_AGE_S: &str = "600";
 const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-authenticate, \
      x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
      x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
-     x-replayed, x-request-id, x-robustness, x-secret-fingerprint, x-secret-size-bytes, \
-     x-stego-sha256, x-warning";
+     x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
 
 /// This machine's names, in lower case: the whole one, its first label, and that label with
 /// `.local`.

@@ -21,7 +21,7 @@ use utoipa::IntoParams;
 
 use super::error::HttpError;
 use super::{ClientService, HttpResult, reply};
-use crate::service::{Export, ListRequest, Service};
+use crate::service::{ExportContent, ListRequest, Service};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -113,6 +113,19 @@ fn parse<T: FromStr<Err: Display>>(
     text.map(|text| text.parse()).transpose().map_err(HttpError::invalid(name))
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupQuery {
+    #[serde(default)]
+    #[param(default = Consistency::default)]
+    consistency: Consistency,
+    /// For the dashboard, and not stable. The node checks the backup, and appends a line with the
+    /// result. That line is no part of the file.
+    #[serde(default)]
+    report: bool,
+}
+
 /// Exports a snapshot of the whole ledger.
 ///
 /// JSON lines: a header, one line per record in commit order, and a last line with the number of
@@ -124,11 +137,9 @@ fn parse<T: FromStr<Err: Display>>(
 /// Otherwise whoever has the backup can use them.
 #[utoipa::path(
     get, path = "/admin/backup", tag = "Admin",
-    params(ReadQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
+    params(BackupQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
     responses(
-        (status = 200, description = "The ledger.", content((String = "application/jsonl")),
-            headers(("x-secret-fingerprint" = String,
-                description = "Of the secret that seals the keys. Absent if a restore needs none."))),
+        (status = 200, description = "The ledger.", content((String = "application/jsonl"))),
         (status = 500),
     ),
 )]
@@ -137,21 +148,18 @@ pub async fn export(
     conn: ClientService,
     by: Option<TokenName>,
     headers: HeaderMap,
-    query: ReadQuery,
+    query: BackupQuery,
     permit: ConnPermit,
 ) -> HttpResult {
     let too_short = || HttpError::BadRequest("X-Backup-Secret needs at least 16 bytes".into());
     let secret = headers.get(BACKUP_SECRET).map(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let secret = secret.map(|secret| secret.ok_or_else(too_short)).transpose()?;
-    let Export { mut chunks, needed_secret } = service.export(query.consistency, secret).await?;
+    let content = if query.report { ExportContent::BackupAndReport } else { ExportContent::Backup };
+    let mut chunks = service.export(query.consistency, secret, content).await?;
     let by = by.as_ref().map(TokenName::as_str);
     tracing::info!(source = %conn.client.ip(), by, "handing out a backup");
     let chunks = stream::poll_fn(move |task| chunks.poll_recv(task));
-    let mut response = reply::stream("application/jsonl", chunks, permit);
-    if let Some(fingerprint) = needed_secret {
-        reply::header(&mut response, "x-secret-fingerprint", fingerprint);
-    }
-    Ok(response)
+    Ok(reply::stream("application/jsonl", chunks, permit))
 }
 
 /// Says how many marked copies this node's last backup lacks.

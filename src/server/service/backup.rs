@@ -1,12 +1,14 @@
 //! Streams backups, and restores their records. `keys` restores their watermark keys.
 
-use std::io;
+use std::io::{self, BufReader, Write as _};
 
 use bytes::Bytes;
 use stegcluster_api::admin::RestoreResponse;
+use stegcluster_api::backup::BackupReport;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
-use stegcluster_cluster::ledger::backup::BackupInput;
+use stegcluster_cluster::ledger::backup::{self, BackupError, BackupInput, BackupSummary};
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::{Command, Outcome, RestoreStatus};
 use stegcluster_config::datadir::is_in_a_data_dir;
 use stegcluster_platform::auth::ClusterSecret;
@@ -21,17 +23,19 @@ const CHUNKS_MAX: usize = 4;
 /// A chunk of an export stream.
 pub type ExportChunk = io::Result<Bytes>;
 
-/// A backup that is being written.
-pub struct Export {
-    /// Dropping this cancels the export.
-    pub chunks: mpsc::Receiver<ExportChunk>,
-    /// The fingerprint of the secret that seals the keys, unless the file is enough for a restore.
-    pub needed_secret: Option<String>,
+/// What an export stream has.
+#[derive(Debug, Clone, Copy)]
+pub enum ExportContent {
+    /// Only the file.
+    Backup,
+    /// The file, and then a line with its [`BackupReport`].
+    BackupAndReport,
 }
 
 impl Service {
     /// Streams a backup of this node's ledger and keys. A linearizable export first waits for the
-    /// read barrier. The keys are sealed with `offered`, if the client has sent a secret.
+    /// read barrier. The keys are sealed with `offered`, if the client has sent a secret. Dropping
+    /// the receiver cancels the export.
     ///
     /// # Errors
     /// The read barrier failed, or the keys cannot be sealed. After a later failure, the stream
@@ -40,16 +44,14 @@ impl Service {
         &self,
         consistency: Consistency,
         offered: Option<ClusterSecret>,
-    ) -> Result<Export> {
+        content: ExportContent,
+    ) -> Result<mpsc::Receiver<ExportChunk>> {
         self.require_lasting_ledger()?;
         let ledger = self.ledger_view(consistency).await?;
         let secret = match offered {
             Some(secret) => secret,
             None => self.backup_secret().await?,
         };
-        let fingerprint = secret.fingerprint();
-        let needed_secret =
-            (fingerprint != ClusterSecret::public().fingerprint()).then_some(fingerprint);
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
@@ -59,14 +61,18 @@ impl Service {
             rt.produce(sender, move |send| {
                 let input = BackupInput { secret: Some(secret), template, indexer };
                 let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
-                if let Err(error) = ledger.backup(input, &mut write) {
+                let written = match content {
+                    ExportContent::Backup => ledger.backup(input, &mut write).map_err(Into::into),
+                    ExportContent::BackupAndReport => write_with_report(&ledger, input, &mut write),
+                };
+                if let Err(error) = written {
                     tracing::error!(cause = %error, "failed to export the ledger");
-                    send(Err(error.into()));
+                    send(Err(error));
                 }
             })
             .await;
         });
-        Ok(Export { chunks, needed_secret })
+        Ok(chunks)
     }
 
     /// Returns the secret that seals the keys in a backup. That is the cluster's secret only if the
@@ -125,5 +131,75 @@ impl Service {
             }
         }
         Ok(response)
+    }
+}
+
+/// Writes a backup, reads it meanwhile as `backup create` does, and appends the report. Stops when
+/// `write` returns false.
+fn write_with_report(
+    ledger: &Ledger,
+    input: BackupInput,
+    write: &mut dyn FnMut(Vec<u8>) -> bool,
+) -> io::Result<()> {
+    let (reader, mut writer) = io::pipe()?;
+    let check = || backup::read::<BackupError>(&mut BufReader::new(reader), &mut |_, _| Ok(()));
+    let (mut bytes, mut is_wanted) = (0, true);
+    let checked = std::thread::scope(|scope| {
+        let checking = std::thread::Builder::new().spawn_scoped(scope, check)?;
+        let written = ledger.backup(input, &mut |chunk: Vec<u8>| {
+            bytes += chunk.len() as u64;
+            let is_read = writer.write_all(&chunk).is_ok();
+            is_wanted = write(chunk);
+            is_read && is_wanted
+        });
+        drop(writer);
+        written?;
+        checking.join().map_err(|_| io::Error::other("the check of the backup has panicked"))
+    })?;
+    if !is_wanted {
+        return Ok(());
+    }
+    let BackupSummary { header, defect } = checked.map_err(io::Error::other)?;
+    let report = BackupReport {
+        bytes,
+        records: header.state.head.records,
+        head: header.saved_head().to_string(),
+        committed: header.committed,
+        needed_secret: header.needed_secret().map(str::to_owned),
+        defect: defect.map(|defect| defect.to_string()),
+    };
+    write(format!("{}\n", serde_json::to_string(&report)?).into_bytes());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::records::mark_record;
+
+    use super::*;
+    use crate::service::testing::TestService;
+
+    async fn report_of(service: &Service) -> BackupReport {
+        let export = service.export(Consistency::Stale, None, ExportContent::BackupAndReport);
+        let (mut chunks, mut text) = (export.await.unwrap(), Vec::new());
+        while let Some(chunk) = chunks.recv().await {
+            text.extend(chunk.unwrap());
+        }
+        let last = str::from_utf8(&text).unwrap().lines().last().unwrap();
+        let report: BackupReport = serde_json::from_str(last).unwrap();
+        let mut file = &text[..usize::try_from(report.bytes).unwrap()];
+        let summary = backup::read::<BackupError>(&mut file, &mut |_, _| Ok(())).unwrap();
+        assert_eq!(report.head, summary.header.saved_head().to_string());
+        report
+    }
+
+    #[tokio::test]
+    async fn report_names_a_missing_key_and_no_secret_without_keys() {
+        let fixture = TestService::new();
+        let empty = report_of(&fixture.service).await;
+        assert_eq!((empty.records, empty.needed_secret, empty.defect), (0, None, None));
+        fixture.ledger.insert(mark_record("r", "anna")).await;
+        let defect = report_of(&fixture.service).await.defect.unwrap();
+        assert!(defect.starts_with("it lacks the watermark key"), "{defect}");
     }
 }

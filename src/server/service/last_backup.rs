@@ -48,3 +48,19 @@ impl Service {
         self.last_backup().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::testing::TestService;
+
+    #[tokio::test]
+    async fn backup_is_not_noted_for_another_ledger_or_without_a_data_directory() {
+        let fixture = TestService::new();
+        let foreign = fixture.service.note_backup(ChainHead { records: 1, ..Default::default() });
+        assert!(matches!(foreign.await, Err(ServiceError::UnknownHead)));
+        let own = fixture.service.note_backup(ChainHead::default());
+        assert!(matches!(own.await, Err(ServiceError::BackupNotNoted { .. })));
+        assert!(!fixture.service.last_backup().await.unwrap().exists);
+    }
+}

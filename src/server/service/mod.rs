@@ -46,7 +46,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-pub use self::backup::Export;
+pub use self::backup::ExportContent;
 pub use self::cost::ResponseForm;
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{ProgramError, QuotaError, Result, ServiceError};

@@ -162,7 +162,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         incomplete_destination(&args.out, args.force)?
     };
     out.publish(temporary).with_context(context)?;
-    if is_complete {
+    // Nobody knows what becomes of the bytes in a pipe or a device.
+    if is_complete && !out.is_stdout() && out.path().is_file() {
         tell_single_node(&cluster, &client, header.committed);
     }
     let created = CreatedBackup {
@@ -170,7 +171,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         file: out.path().to_string_lossy(),
         records: header.state.head.records,
         bytes,
-        head: verify::saved_head(&header).to_string(),
+        head: header.saved_head().to_string(),
         watermark_keys: header.key_ids.len(),
         secret_fingerprint: header.needed_secret(),
         problems: &problems,

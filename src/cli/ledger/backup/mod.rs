@@ -3,7 +3,6 @@
 
 mod create;
 mod restore;
-mod saved_head;
 mod verify;
 
 use stegcluster_api::record::ChainHead;

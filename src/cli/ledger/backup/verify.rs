@@ -8,12 +8,11 @@ use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
-use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, SavedHead};
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::Digest;
 
-use super::saved_head::SavedHead;
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::image::failure;
@@ -135,7 +134,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     }
     Ok(Verification {
         records,
-        head: saved_head(&header).to_string(),
+        head: header.saved_head().to_string(),
         watermark_keys: header.key_ids.len(),
         keys_decrypted: keys.is_some_and(|keys| !keys.is_empty()),
         secret_fingerprint: header.needed_secret().map(str::to_owned),
@@ -187,14 +186,9 @@ impl LaterRecords {
     }
 }
 
-/// Returns the head that an operator should write down.
-pub fn saved_head(header: &BackupHeader) -> SavedHead {
-    SavedHead { hash: header.committed.hash, keys: header.key_ids.clone() }
-}
-
-/// Names [`saved_head`], and counts the records after it.
+/// Names [`BackupHeader::saved_head`], and counts the records after it.
 pub fn describe_head(header: &BackupHeader) -> String {
-    let committed = saved_head(header);
+    let committed = header.saved_head();
     match header.state.head.records - header.committed.records {
         0 => format!("head {committed}"),
         tail => format!("{} after the committed head {committed}", counted(tail, "record")),

@@ -5,6 +5,7 @@
 //! for names whose own erasure record was lost. Earlier versions also put a node's journal there.
 
 mod read;
+mod saved_head;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::read::{BackupError, BackupSummary, read};
+pub use self::saved_head::SavedHead;
 pub use self::write::BackupInput;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
@@ -57,6 +59,11 @@ impl BackupHeader {
     pub fn needed_secret(&self) -> Option<&str> {
         let public = ClusterSecret::public().fingerprint();
         self.secret_fingerprint.as_deref().filter(|fingerprint| *fingerprint != public)
+    }
+
+    /// Returns the head that an operator should write down.
+    pub fn saved_head(&self) -> SavedHead {
+        SavedHead { hash: self.committed.hash, keys: self.key_ids.clone() }
     }
 
     fn digest(&self) -> Digest {

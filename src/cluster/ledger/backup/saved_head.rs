@@ -10,6 +10,7 @@ use stegcluster_types::Digest;
 /// records, so the hash does not cover them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedHead {
+    /// The head of the committed records.
     pub hash: Digest,
     /// Empty in a head from `status --json`, or from version 0.1.0.
     pub keys: Vec<KeyId>,

@@ -858,7 +858,7 @@ describe("three nodes", () => {
     });
   });
 
-  test("browsers cache and revalidate the page, which has less than 350 kB", async () => {
+  test("browsers cache and revalidate the page, which has less than 360 kB", async () => {
     const page = await fetch(cluster.url("n1"));
     const tag = page.headers.get("etag");
     let bytes = (await page.text()).length;
@@ -873,7 +873,7 @@ describe("three nodes", () => {
     });
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
-    assert.ok(bytes < 350_000);
+    assert.ok(bytes < 360_000);
   });
 });
 
@@ -1677,7 +1677,8 @@ describe("batches and formats", () => {
       await textIs(page, "#trace-outcome h2", /^Not found$/);
       await page.setInputFiles("#trace-original input", files.slice(0, 3));
       await textIs(page, ".traced .verdict", /anna$/);
-      assert.deepEqual(batches, [[], ["0.jpg", "1.jpg", "2.jpg"]]);
+      // With four originals, after their removal, and with three.
+      assert.deepEqual(batches, [[], [], ["0.jpg", "1.jpg", "2.jpg"]]);
       assert.equal((await download(page, "#trace-report")).bytes.toString(), batches.at(-1).join());
     });
   });
@@ -1782,13 +1783,13 @@ describe("batches and formats", () => {
       assert.deepEqual(states.filter((state) => !/^(marked|weak)/.test(state)), ["skipped: a marked copy"]);
       await assertAccessible(page, "the thumbnails");
 
-      // Both leave out the names of the folders that they were given, so these two images collide.
+      // The command needs one run for each of these folders. The page keeps their names.
       const folders = ["Church", "Party: late"].map((name) => path.join(folder, name));
       assert.throws(() => stegcluster("mark", "--recursive", ...folders, "--for-file", list, "--out", `${out}-2`), /would both be/);
       await drop(page, "#mark-image", ...folders);
       await textIs(page, "#mark-image .drop-name", /^3 files/);
-      await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-outcome [role=alert]", /^The copies of Church\/IMG_1\.png and of Party: late\/IMG_1\.png would both be IMG_1\.png\./);
+      await mark(page, /^Marked 2 of 2 copies/);
+      assert.deepEqual([...unzip((await download(page, "#mark-copies li > button")).bytes).keys()], ["Church/IMG_1.png", "Party: late/IMG_1.png"]);
 
       // The file dialog follows the same rule.
       await page.click("#mark-image .remove");

@@ -43,6 +43,10 @@ const records = async (cluster) => (await (await fetchAsOwner(`${cluster.url("n1
 const titles = async (cluster) => (await records(cluster)).map(({ mark }) => mark.title).sort();
 const texts = (page, selector) => page.locator(selector).allTextContents();
 
+const erase = (page, name) => page.locator("#records-table").getByRole("button", { name: `Erase the name ${name}`, exact: true }).first().click();
+const confirm = (page) => page.click("#confirm-dialog[open] #confirm-yes");
+const hasBackup = async (cluster) => (await (await fetchAsOwner(`${cluster.url("n1")}/api/last-backup`)).json()).exists;
+
 async function mark(page, names) {
   if (names) await page.fill("#mark-names", names);
   await page.click("#mark-form button[type=submit]");
@@ -59,21 +63,22 @@ test("a name is erased, and a backup lets a new node trace an old copy", async (
     assert.doesNotMatch(await page.textContent("#mark-outcome"), /backup/);
 
     await page.click("#mark-backup a");
-    const erase = (place, name) => page.locator(place).getByRole("button", { name: `Erase the name ${name}`, exact: true }).click();
-    await erase("#records-table", "Ida Lind <ida@example.org>");
+    await erase(page, "Ida Lind <ida@example.org>");
     await textIs(page, "#confirm-dialog[open]", /Erase Ida Lind <ida@example\.org>\?.*concerns 1 copy.*cannot be undone/s);
     await page.click("#confirm-no");
-    await erase("#records-table", "Tom");
-    await textIs(page, "#erasure-outcome", /^Nothing was erased.*several people/);
+    await erase(page, "Tom");
+    await textIs(page, "#confirm-dialog[open]", /Erase Tom\?.*concerns 1 copy/s);
     assert.equal((await records(cluster)).length, 4);
-    await erase("#erasure-outcome", "Tom <>");
-    await page.click("#confirm-dialog[open] #confirm-yes");
+    await confirm(page);
     await textIs(page, "#erasure-outcome", /Erased Tom from 1 copy.*similar recipient.*Tom Weber.*Earlier backups/);
     await textIs(page, "#records-table", /\(erased\)/);
     assert.deepEqual((await records(cluster)).flatMap(({ mark }) => mark?.for ?? []).sort(), ["Ida Lind <ida@example.org>", "Tom <tom@example.org>", "Tom Weber"]);
 
     const saved = await download(page, "#backup-save");
     backup = saved.bytes;
+    await page.waitForSelector("#backup-confirm");
+    assert.equal(await hasBackup(cluster), false, "the download may have been cancelled");
+    await page.click("#backup-confirm");
     await textIs(page, "#backup-state", /^No copy was made since the last backup/);
     await textIs(page, "#backup-outcome", /with 5 records.*whoever has it can read the names and forge copies/);
     await assertAccessible(page, "an erasure and a backup");
@@ -82,6 +87,13 @@ test("a name is erased, and a backup lets a new node trace an old copy", async (
     assert.ok(await page.isHidden("#mark-backup"));
     await mark(page, "Eva");
     await textIs(page, "#mark-backup:not([hidden])", /^1 copy was made since the last backup/);
+    await show(page, "records");
+    await textIs(page, "#records-table", /Eva/);
+    stegcluster(cluster, "mark", await fileIn(cluster, "other.png", PNG), "--for", "Max");
+    await textIs(page, "#backup-state", /^2 copies were made since the last backup/);
+    await page.route("**/api/last-backup", (route) => route.abort());
+    await show(page, "mark");
+    await textIs(page, "#mark-backup:not([hidden])", /^The node did not say/);
   });
 
   await withNode(context, async (page, cluster) => {
@@ -101,17 +113,82 @@ test("a truncated backup is not saved, and a sealed one names its secret", async
   await writeFile(secret, "a-secret-that-the-user-keeps-elsewhere", { mode: 0o600 });
   const cluster = await startNode(context, ["--cluster-secret-file", secret]);
   stegcluster(cluster, "mark", await fileIn(cluster, "photo.png", PNG), "--for", "anna");
-  const whole = await (await fetchAsOwner(`${cluster.url("n1")}/admin/backup`)).text();
+  const whole = await (await fetchAsOwner(`${cluster.url("n1")}/admin/backup?report=true`)).text();
   await withPage(`${cluster.url("n1")}/#/records`, {}, async (page) => {
     await textIs(page, "#backup-state", /knows of no backup/);
-    for (const end of [whole.lastIndexOf('{"records":'), whole.length - 5]) {
-      await page.route("**/admin/backup", (route) => route.fulfill({ body: whole.slice(0, end) }), { times: 1 });
+    for (const end of [whole.lastIndexOf('{"records":'), whole.lastIndexOf('{"bytes":'), whole.length - 5]) {
+      await page.route("**/admin/backup?*", (route) => route.fulfill({ body: whole.slice(0, end) }), { times: 1 });
       await page.click("#backup-save");
       await textIs(page, "#backup-outcome", /^Could not save a backup.*nothing was saved/);
     }
-    assert.equal((await (await fetchAsOwner(`${cluster.url("n1")}/api/last-backup`)).json()).exists, false);
+    assert.equal(await hasBackup(cluster), false);
     const { secret_fingerprint } = JSON.parse((await download(page, "#backup-save")).bytes.toString().split("\n")[0]);
     await textIs(page, "#backup-outcome", new RegExp(`needs the cluster’s secret file, with the fingerprint ${secret_fingerprint}`));
+  });
+});
+
+test("a backup that lacks a key is called incomplete, and cannot count as saved", async (context) => {
+  const other = await startNode(context);
+  stegcluster(other, "mark", await fileIn(other, "photo.png", PNG), "--for", "anna");
+  const [, record] = (await (await fetchAsOwner(`${other.url("n1")}/admin/backup`)).text()).split("\n");
+  await withNode(context, async (page, cluster) => {
+    assert.ok((await fetchAsOwner(`${cluster.url("n1")}/admin/backup/restore`, { method: "POST", headers: { "Content-Type": "application/jsonl" }, body: record })).ok);
+    await show(page, "records");
+    assert.match((await download(page, "#backup-save")).name, /\.incomplete$/);
+    await textIs(page, "#backup-outcome", /^The backup is incomplete: it lacks the watermark key/);
+    assert.equal(await page.locator("#backup-confirm").count(), 0);
+    assert.equal(await hasBackup(cluster), false);
+  });
+});
+
+test("an incomplete erasure keeps its warning, is retried for the same person, and leaves nothing in the page", async (context) => {
+  await withNode(context, async (page, cluster) => {
+    await page.setInputFiles("#mark-image input", png("photo.png"));
+    await mark(page, "Kai\nIda");
+    const { bytes } = await download(page, "#mark-copies li:nth-child(1) > button");
+    await show(page, "trace");
+    await page.setInputFiles("#trace-image input", { ...png("leak.png"), buffer: bytes });
+    await textIs(page, "#trace-outcome", /Kai/);
+
+    await show(page, "records");
+    await erase(page, "Kai");
+    await page.waitForSelector("#confirm-dialog[open]");
+    const respond = async (route) => {
+      await page.waitForFunction(() => [...document.querySelectorAll("button.erase")].every((button) => button.disabled));
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, complete: false, unconfirmed: { n2: "is unreachable" } } });
+    };
+    await page.route("**/admin/forget", respond, { times: 1 });
+    await confirm(page);
+    await textIs(page, "#erasure-outcome", /n2 may still have the name/);
+    await page.waitForFunction(() => !/Kai/.test(["view-mark", "view-trace"].map((id) => document.getElementById(id).textContent) + document.getElementById("mark-names").value));
+    await textIs(page, "#mark-copies", /^Ida/);
+
+    await erase(page, "Ida");
+    await page.click("#confirm-dialog[open] #confirm-no");
+    stegcluster(cluster, "mark", await fileIn(cluster, "other.png", PNG), "--for", "Kai <kai.other@example.org>");
+    await page.getByRole("button", { name: "Try again" }).click();
+    await textIs(page, "#confirm-dialog[open]", /Erase Kai\?.*No record has this name/s);
+    await confirm(page);
+    await textIs(page, "#erasure-outcome", /similar recipient/);
+    assert.deepEqual((await records(cluster)).flatMap(({ mark }) => mark?.for ?? []).sort(), ["Ida", "Kai <kai.other@example.org>"]);
+    await show(page, "mark");
+    assert.doesNotMatch(String((await download(page, "#mark-manifest")).bytes), /Kai/);
+  });
+});
+
+test("a removed photo leaves its batch finished, with the other downloads", async (context) => {
+  await withNode(context, async (page) => {
+    await page.setInputFiles("#mark-image input", [png("a.png"), { ...png("bad.png"), buffer: Buffer.from("no image") }]);
+    await page.fill("#mark-names", "anna");
+    await page.click("#mark-form button[type=submit]");
+    await textIs(page, "#mark-summary", /^Marked 1 of 2 copies\. 1 failed\./);
+    assert.doesNotMatch(await page.textContent("#mark-summary"), /again/);
+    await page.getByRole("button", { name: "Remove bad.png" }).click();
+    await textIs(page, "#mark-summary", /^Marked 1 of 1 copy/);
+    assert.equal((await download(page, "#mark-copies li > button")).name, "anna.zip");
+    await page.setInputFiles("#mark-image input", png("b.png"));
+    await textIs(page, "#mark-image .drop-name", /^b\.png/);
   });
 });
 
@@ -132,15 +209,13 @@ test("a name is found without its accents, and its copies are counted", async (c
 
 test("images with one name are told apart", async (context) => {
   await withNode(context, async (page, cluster) => {
-    await fileIn(cluster, "shoot/day1/IMG_1.png", PNG);
-    await fileIn(cluster, "shoot/day2/IMG_1.png", PNG);
-    await fileIn(cluster, "day3/IMG_1.png", PNG);
-    for (const [folder, count] of [["shoot", /^2 files/], ["day3", /^IMG_1/]]) {
-      await drop(page, "#mark-image", path.join(cluster.dir, folder));
+    for (const [name, count] of [["day1/IMG_1.png", /^IMG_1/], ["day2/IMG_1.png", /^2 files/], ["day3/IMG_2.png", /^3 files/]]) {
+      await drop(page, "#mark-image", path.dirname(await fileIn(cluster, name, PNG)));
       await textIs(page, "#mark-image .drop-name", count);
-      await mark(page, "anna");
     }
-    assert.deepEqual(await titles(cluster), ["day1/IMG_1.png", "day2/IMG_1.png", "day3/IMG_1.png"]);
+    await mark(page, "anna");
+    assert.deepEqual(await titles(cluster), ["IMG_2.png", "day1/IMG_1.png", "day2/IMG_1.png"]);
+    assert.match(String((await download(page, "#mark-manifest")).bytes), /anna\/day1\/IMG_1\.png.*anna\/day2\/IMG_1\.png.*anna\/day3\/IMG_2\.png/s);
     // A browser does not reveal the folder of a single file.
     for (const image of [png("same"), jpeg("same")]) {
       await page.setInputFiles("#mark-image input", image);

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     /// Largest total size of the dashboard's files, in bytes.
-    const PAGE_BYTES_MAX: usize = 350_000;
+    const PAGE_BYTES_MAX: usize = 360_000;
 
     /// Returns all texts between `before` and the next double quote.
     fn quoted(text: &str, before: &str) -> Vec<String> {

@@ -2,7 +2,7 @@
 // already. This module does not use the document. Start at `Batch.run`.
 
 import { fileDigest, requestJson } from "./api.js";
-import { isFromFolder, pathOf, titlePathOf } from "./files.js";
+import { copyPaths, fullPathOf, isFromFolder, titleOf } from "./files.js";
 import { fromBase64 } from "./image.js";
 import { sha256 } from "./sha256.js";
 import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
@@ -12,7 +12,7 @@ const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_ma
 
 /** This warning comes with a copy, but is about the node, and not about the image. */
 const WRONG_CLOCK = "wrong_clock";
-/** The advice to make a backup. In its place, `backup.js` shows what the last backup lacks. */
+/** The advice to make a backup. In its place, `last-backup.js` shows what the last backup lacks. */
 const ONLY_LEDGER = "only_ledger";
 
 /** Returns true if no other copy can succeed after `error`. */
@@ -28,11 +28,30 @@ const stored = new Map();
 /** Returns the copies of all batches that the user has not downloaded. */
 export const unsavedCopies = () => [...stored.values()].filter((copy) => !copy.isDownloaded);
 
+/**
+ * Deletes the copies for the erased `name`, and for each recipient that the ledger no longer has.
+ * Returns all these names.
+ */
+export async function dropErasedCopies(name) {
+  const names = new Set(name ? [name] : []);
+  const samples = new Map([...stored.values()].map((copy) => [copy.record.mark.for, copy]));
+  for (const [recipient, copy] of samples) if (!(await isTraceable(copy).catch(() => true))) names.add(recipient);
+  for (const { key, record } of stored.values()) {
+    if (!names.has(record.mark.for)) continue;
+    stored.delete(key);
+    // Otherwise the copy goes with this page's database.
+    deleteCopy(key).catch(() => {});
+  }
+  return names;
+}
+
 export class Batch {
   /** @param {object} options the other fields of the form for `/api/v1/mark`. */
   constructor(files, recipients, options) {
     this.options = options;
     this.files = files;
+    /** Returns the path of a file's copy. */
+    this.pathOf = copyPaths(files);
     /** As with the command, a folder gives each recipient a directory, even for one image. */
     this.isSeveral = files.length > 1 || files.some(isFromFolder);
     /** The files of a folder that are marked copies themselves. `plan` moves them here. */
@@ -42,7 +61,7 @@ export class Batch {
      * finished ones.
      */
     this.rows = recipients.map((recipient) => ({ recipient, slots: [], copies: [] }));
-    /** `{file, names, error}`: the copies of `file` for `names` failed with this error. */
+    /** `{file, rows, error}`: the copies of `file` for these `rows` failed with this error. */
     this.failures = [];
   }
 
@@ -55,7 +74,29 @@ export class Batch {
   }
 
   get failed() {
-    return this.failures.reduce((sum, failure) => sum + failure.names.length, 0);
+    return this.failures.reduce((sum, failure) => sum + failure.rows.length, 0);
+  }
+
+  /** True if another run may make further copies of the same files. */
+  get canContinue() {
+    return this.copies.length + this.failed < this.total || this.failures.some(({ error }) => !IMAGE_ERRORS.includes(error.code));
+  }
+
+  /** Takes out the images that are not among `files`. */
+  keepFiles(files) {
+    const kept = new Set(files);
+    this.files = this.files.filter((file) => kept.has(file));
+    this.skipped = this.skipped.filter((file) => kept.has(file));
+    this.failures = this.failures.filter(({ file }) => kept.has(file));
+    for (const row of this.rows) row.slots = row.slots.filter(({ file }) => kept.has(file));
+    this.rows.forEach(updateCopies);
+  }
+
+  /** Takes out the recipients with these `names`, as records have them. */
+  dropRecipients(names) {
+    this.rows = this.rows.filter(({ recipient }) => !names.has(recipient.for));
+    for (const failure of this.failures) failure.rows = failure.rows.filter((row) => this.rows.includes(row));
+    this.failures = this.failures.filter(({ rows }) => rows.length);
   }
 
   /** Returns `{copies, failure, isSkipped}`: what has become of `file` so far. */
@@ -85,8 +126,9 @@ export class Batch {
         // The key is a digest, because it outlives the page and must not reveal a name.
         // With the address, a namesake in a later list gets copies of their own.
         const { name, email } = row.recipient;
-        const key = await sha256(new Blob([JSON.stringify([digest, pathOf(file), name, email, this.options])]));
+        const key = await sha256(new Blob([JSON.stringify([digest, fullPathOf(file), name, email, this.options])]));
         if (stored.has(key) && !(await isTraceable(stored.get(key), signal))) stored.delete(key);
+        if (stored.has(key)) stored.get(key).original = this.pathOf(file);
         row.slots.push({ file, key });
         updateCopies(row);
       }
@@ -107,6 +149,8 @@ export class Batch {
       while (waiting.length) {
         stop.throwIfAborted();
         const row = waiting.shift();
+        // The recipient was erased meanwhile.
+        if (!this.rows.includes(row)) continue;
         onCopy(file, row.recipient);
         try {
           await this.makeCopy(slotIn(row), row.recipient, abort);
@@ -122,16 +166,15 @@ export class Batch {
   }
 
   addFailure(file, rows, error) {
-    const names = rows.map((row) => row.recipient.name);
     const same = this.failures.find((failure) => failure.file === file && failure.error.message === error.message);
-    if (same) same.names.push(...names);
-    else this.failures.push({ file, names, error });
+    if (same) same.rows.push(...rows);
+    else this.failures.push({ file, rows: [...rows], error });
   }
 
   async makeCopy({ file, key }, recipient, signal) {
     const body = new FormData();
     body.set("file", file);
-    const fields = { for: recipient.for, suffix: recipient.suffix, path: titlePathOf(file), ...this.options };
+    const fields = { for: recipient.for, suffix: recipient.suffix, path: titleOf(file, this.files), ...this.options };
     for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
     const send = (id) => requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
     const response = await send(recordIdFor(key)).catch((error) => {
@@ -144,7 +187,7 @@ export class Batch {
     const nodeWarnings = response.warnings.filter(({ code }) => code === WRONG_CLOCK);
     const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: pathOf(file), names: file_names, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
+    stored.set(key, { key, original: this.pathOf(file), names: file_names, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
   }
 
   /**

@@ -51,7 +51,9 @@ export class DropZone {
 
   /** Replaces the files. `remarks` are sentences on what was not taken. */
   set(files, remarks = []) {
-    if (files !== this.files) this.isUsed = false;
+    // The removal of some files begins no new batch.
+    const present = new Set(this.files);
+    this.isUsed &&= files.length > 0 && files.every((file) => present.has(file));
     this.files = files;
     // The dialog sends no event for the files that the input has already.
     const transfer = new DataTransfer();

@@ -3,64 +3,79 @@
 
 import { postAsAdmin, requestJson } from "./api.js";
 import { confirm } from "./confirm.js";
-import { byId, h, note } from "./dom.js";
+import { byId, errorNote, h, note } from "./dom.js";
 import { list, plural } from "./format.js";
 import { Outcome, resultHead } from "./outcome.js";
 import { imageName, recipient, recordLine } from "./record.js";
 
 const ACTION = "erase the name";
-const REMAINS = "Earlier backups, and the manifests and reports that you have saved, keep the name. Save a new backup, and delete the old ones.";
+const REMAINS = "Earlier backups, and the manifests and reports that you have saved, keep the name. So may the list of originals that version 0.7.0 has left on a machine that marked images. Save a new backup, and delete the old ones.";
 
+/** A preview has its own place, so that a cancelled one leaves the last erasure's warnings. */
+const previewing = new Outcome(byId("erasure-preview"));
 const outcome = new Outcome(byId("erasure-outcome"));
 const listeners = [];
+let isErasing = false;
 
-/** Calls `listener` after each attempt to erase a name. */
+/** Calls `listener` after each attempt to erase a name. It gets the name if the node has responded. */
 export const onErased = (listener) => listeners.push(listener);
 
-/** The request gets no signal, because the node finishes an erasure anyway. */
-const forget = (name, preview) => postAsAdmin(ACTION, "/admin/forget", { for: name, preview });
-
-const button = (label, name, click) => h("button", { type: "button", class: "link unless-temporary", "aria-label": `Erase the name ${name}`, click }, label);
+/**
+ * `name` is a record's recipient, so it never means a namesake. The request gets no signal, because
+ * the node finishes an erasure anyway.
+ */
+const forget = (name, preview) => postAsAdmin(ACTION, "/admin/forget", { for: name, exact: true, preview });
 
 /** Returns a button that erases the recipient of `record`, or null if it has none. */
-export const eraseButton = ({ mark }) => (mark?.for ? button("Erase the name…", mark.for, () => propose(mark.for)) : null);
+export function eraseButton({ mark }) {
+  if (!mark?.for) return null;
+  const props = { type: "button", class: "link erase unless-temporary", "aria-label": `Erase the name ${mark.for}`, click: () => propose(mark.for) };
+  return Object.assign(h("button", props, "Erase the name…"), { disabled: isErasing });
+}
+
+function setErasing(value) {
+  isErasing = value;
+  for (const button of document.querySelectorAll("button.erase")) button.disabled = value;
+}
 
 const extent = ({ recipients, titles }) => `${plural(recipients, "copy", "copies")}${titles ? `, and ${plural(titles, "image title")} with the name` : ""}`;
 
 function propose(name) {
-  outcome.run(ACTION, async (attempt) => {
-    attempt.progress("Looking for the name…");
+  previewing.run(ACTION, async ({ progress, show }) => {
+    progress("Looking for the name…");
     const preview = await forget(name, true);
-    if (preview.namesakes.length) return attempt.show(...choices(name, preview));
-    attempt.show();
-    const person = preview.for ?? name;
-    const effect = `This concerns ${extent(preview)}. The records stay, but Trace will no longer name ${person} for a leak of these copies. This cannot be undone.`;
-    const text = preview.recipients || preview.titles ? effect : "No record has this name any more. Each node is asked to confirm that its disk does not have it either.";
-    if ((await confirm({ title: `Erase ${person}?`, text, action: "Erase the name", options: [] })) !== null) await erase(name, attempt);
+    show();
+    const titles = preview.titles ? " Such a title is also erased on the copies of other people." : "";
+    const now = preview.recipients || preview.titles ? `At present, this concerns ${extent(preview)}.${titles}` : "No record has this name at present, but each node is asked to confirm that its disk does not have it either.";
+    const text = `${now} The name is also erased from copies that are made before you confirm. The records stay, but Trace will no longer name ${name} for a leak. This cannot be undone.`;
+    if ((await confirm({ title: `Erase ${name}?`, text, action: "Erase the name", options: [] })) !== null) outcome.run(ACTION, (attempt) => erase(name, attempt));
   });
-}
-
-function choices(name, { namesakes }) {
-  const choice = (text) => h("li", {}, button(text, text, () => propose(text)));
-  const hint = h("p", {}, `${name} is the name of several people. Choose one. Empty brackets stand for the one without a mail address.`);
-  return [resultHead("Nothing was erased"), hint, h("ul", { class: "copies" }, ...namesakes.map(choice))];
 }
 
 async function erase(name, { signal, progress, show }) {
   progress("Erasing the name from the ledger and from the disks…");
-  const response = await forget(name, false).finally(() => listeners.forEach((listener) => listener()));
-  if (response.namesakes.length) return show(...choices(name, response));
-  const { complete, unconfirmed, ids_with_name } = response;
-  const members = Object.entries(unconfirmed).map(([node, reason]) => note("bad", `${node} may still have the name: it ${reason}.`));
   const again = h("button", { type: "button", click: () => propose(name) }, "Try again");
+  let response;
+  setErasing(true);
+  try {
+    response = await forget(name, false);
+  } catch (error) {
+    // The list may have no row with the name any more.
+    return show(resultHead("The erasure is not confirmed", again), errorNote(ACTION, error));
+  } finally {
+    setErasing(false);
+    for (const listener of listeners) listener(response && name);
+  }
+  const { complete, unconfirmed, ids_with_name, more_similar } = response;
+  const members = Object.entries(unconfirmed).map(([node, reason]) => note("bad", `${node} may still have the name: it ${reason}.`));
   // An id is of use without its record, so a failed read does not hide the result.
   const similar = await Promise.all(response.similar.map((id) => requestJson(`/api/v1/records/${encodeURIComponent(id)}`, { signal }).then(similarItem, () => h("li", {}, id))));
   show(
     resultHead(complete ? "The name is erased" : "The name may remain in some places", members.length ? again : null),
-    response.recipients || response.titles ? h("p", {}, `Erased ${response.for ?? name} from ${extent(response)}.`) : null,
+    response.recipients || response.titles ? h("p", {}, `Erased ${name} from ${extent(response)}.`) : null,
     ...members,
     ids_with_name.length ? note("bad", `The name remains in record ids, which cannot be erased: ${list(ids_with_name)}.`) : null,
-    similar.length ? note("warn", "These records keep a similar recipient or title. If a recipient is the same person, erase that name too.") : null,
+    similar.length ? note("warn", `The ledger keeps a similar recipient or title. Here is one record for each spelling${more_similar ? ", but there are more spellings: search for the name to see all" : ""}. If a recipient is the same person, erase that name too.`) : null,
     similar.length ? h("ul", { class: "copies" }, ...similar) : null,
     h("p", { class: "quiet note" }, REMAINS),
   );

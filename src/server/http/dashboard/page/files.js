@@ -47,13 +47,20 @@ const locations = new WeakMap();
 /** Returns the path of `file` below the folder that was dropped, or else its name. */
 export const pathOf = (file) => locations.get(file)?.path ?? file.name;
 
-/**
- * Returns the path that tells `file` from the images of other batches. It has at least the folder
- * in which the file was found.
- */
-export const titlePathOf = (file) => (pathOf(file).includes("/") ? pathOf(file) : fullPathOf(file));
+/** Like `pathOf`, but with the name of that folder. */
+export const fullPathOf = (file) => locations.get(file)?.fullPath ?? file.name;
 
-const fullPathOf = (file) => locations.get(file)?.fullPath ?? file.name;
+/** Returns a function that gives the path of each file's copy. Of several folders, it keeps the names. */
+export function copyPaths(files) {
+  const folders = new Set(files.filter(isFromFolder).map((file) => fullPathOf(file).split("/")[0]));
+  return folders.size > 1 ? fullPathOf : pathOf;
+}
+
+/**
+ * Returns the default title of one of `files`. As with the command, it has the name of its folder
+ * only if another image would share it.
+ */
+export const titleOf = (file, files) => (files.some((other) => other !== file && pathOf(other) === pathOf(file)) ? fullPathOf(file) : pathOf(file));
 
 /** Returns true if the user has chosen one file twice. */
 export const isSameFile = (a, b) => a.size === b.size && a.lastModified === b.lastModified && fullPathOf(a) === fullPathOf(b);
@@ -61,14 +68,12 @@ export const isSameFile = (a, b) => a.size === b.size && a.lastModified === b.la
 /** Returns true if `file` was found in a folder, so that the user may not have meant it. */
 export const isFromFolder = (file) => locations.has(file);
 
-/**
- * Returns a sentence on the first two `files` that have the same path, or null. Like the command,
- * the page leaves the name of a dropped folder out of the paths, and refuses such a collision.
- */
+/** Returns a sentence on the first two `files` whose copies have the same path, or null. */
 export function collision(files) {
   const byPath = new Map();
+  const copyPathOf = copyPaths(files);
   for (const file of files) {
-    const path = pathOf(file);
+    const path = copyPathOf(file);
     const other = byPath.get(path);
     if (other) return `The copies of ${fullPathOf(other)} and of ${fullPathOf(file)} would both be ${path}. Remove or rename one of the images, or drop one folder that has both.`;
     byPath.set(path, file);

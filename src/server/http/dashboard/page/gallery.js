@@ -5,7 +5,7 @@
 
 import { warningText } from "./api.js";
 import { h, prose, setClass, setText } from "./dom.js";
-import { pathOf } from "./files.js";
+import { copyPaths } from "./files.js";
 import { showBlob } from "./image.js";
 import { number, plural, sentence } from "./format.js";
 
@@ -39,7 +39,7 @@ export class Gallery {
   constructor(element, onRemove) {
     this.element = element;
     this.onRemove = onRemove;
-    /** `{item, image, state, notes}` for each file. */
+    /** `{item, image, name, remove, state, notes}` for each file. */
     this.tiles = new Map();
     /** The files whose tiles are in view, and lack a thumbnail. */
     this.wanted = new Set();
@@ -59,6 +59,12 @@ export class Gallery {
       this.tiles.delete(file);
     }
     this.tiles = new Map(files.map((file) => [file, this.tiles.get(file) ?? this.makeTile(file)]));
+    const pathOf = copyPaths(files);
+    for (const [file, { name, remove }] of this.tiles) {
+      name.title = pathOf(file);
+      setText(name, name.title);
+      remove.setAttribute("aria-label", `Remove ${name.title}`);
+    }
     this.element.firstChild.replaceChildren(...[...this.tiles.values()].map(({ item }) => item));
     this.element.hidden = !files.length;
     this.clearProgress();
@@ -88,16 +94,16 @@ export class Gallery {
     const image = h("img", { alt: "" });
     const state = h("span", { class: "pill" });
     const notes = h("small");
-    const path = pathOf(file);
+    const name = h("span", { class: "name" });
     const click = () => {
       this.onRemove(file);
       this.element.focus({ preventScroll: true });
     };
-    const remove = h("button", { type: "button", class: "remove", "aria-label": `Remove ${path}`, click }, "×");
-    const item = h("li", {}, h("div", { class: "frame" }, image), remove, h("span", { class: "name", title: path }, path), state, notes);
+    const remove = h("button", { type: "button", class: "remove", click }, "×");
+    const item = h("li", {}, h("div", { class: "frame" }, image), remove, name, state, notes);
     this.filesByItem.set(item, file);
     this.observer.observe(item);
-    return { item, image, state, notes };
+    return { item, image, name, remove, state, notes };
   }
 
   onVisibility(entries) {

@@ -51,7 +51,7 @@ async function roundtrip(attempt) {
   return response;
 }
 
-/** Each takes an attempt: `{node, run, key}`. It returns the response to its write, if it has one. */
+/** Each takes an attempt, `{node, run, key}`, and returns a response: that of its write, if any. */
 const WORKLOADS = {
   commit: (attempt) => post("/api/commit", attempt, { headers: writeHeaders(attempt) }),
   embed,

@@ -2,16 +2,17 @@
 // downloads (`delivery.js`). Start at `mark`.
 
 import { warningNotes, warningText } from "./api.js";
-import { showBackupState } from "./backup.js";
-import { Batch, unsavedCopies } from "./batch.js";
+import { Batch, dropErasedCopies, unsavedCopies } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
 import { DropZone } from "./drop.js";
-import { collision, isSameFile, pathOf } from "./files.js";
+import { onErased } from "./erasure.js";
+import { collision, isSameFile } from "./files.js";
 import { Gallery } from "./gallery.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
+import { showBackupState } from "./last-backup.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
-import { hasRecipients, readRecipients, startRecipients, takeList } from "./recipients.js";
+import { dropListWith, hasRecipients, readRecipients, startRecipients, takeList } from "./recipients.js";
 import { recordLine } from "./record.js";
 import { cleanStorage, loadCopy } from "./storage.js";
 import { bytes, number, plural, shortList } from "./format.js";
@@ -26,7 +27,7 @@ const ADVICE = "Send each recipient only their own file. Do not send the ZIP wit
 const form = byId("mark-form");
 const outcome = new Outcome(byId("mark-outcome"), { form });
 const images = new DropZone(byId("mark-image"), takeList);
-const gallery = new Gallery(byId("mark-photos"), (file) => images.set(images.files.filter((other) => other !== file)));
+const gallery = new Gallery(byId("mark-photos"), removeImage);
 
 /** The last batch while one of its images is still chosen, and otherwise null. */
 let latest = null;
@@ -76,8 +77,8 @@ async function runBatch(batch, show) {
       gallery.showProgress(current, batch);
       current = file;
       const finished = batch.copies.length + batch.failed;
-      action = `mark ${pathOf(file)} for ${recipient.name}`;
-      setText(text, `Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${pathOf(file)} for ${recipient.name}…`);
+      action = `mark ${batch.pathOf(file)} for ${recipient.name}`;
+      setText(text, `Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${batch.pathOf(file)} for ${recipient.name}…`);
       setAttr(bar, "value", finished / batch.total);
     });
     return null;
@@ -93,7 +94,7 @@ async function runBatch(batch, show) {
 
 async function result(batch, failure) {
   const { copies, total } = batch;
-  const failures = h("div", { id: "mark-failures" }, failure, ...batch.failures.map(({ file, names, error }) => errorNote(`mark ${pathOf(file)} for ${shortList(names)}`, error)));
+  const failures = h("div", { id: "mark-failures" }, failure, ...batch.failures.map(({ file, rows, error }) => errorNote(`mark ${batch.pathOf(file)} for ${shortList(rows.map(({ recipient }) => recipient.name))}`, error)));
   if (!copies.length) return [resultHead("No copies"), summary(batch), skippedNote(batch), failures];
   const all = deliveries(batch);
   const rows = all.map((delivery) => recipientRow(delivery, batch.files.length));
@@ -152,7 +153,7 @@ function recipientRow({ recipient, files, isZip, isComplete, name }, imageCount)
   return h("li", { class: copies.length > 0 && copies.every((copy) => copy.isDownloaded) ? "downloaded" : null }, line);
 }
 
-function skippedNote({ skipped }) {
+function skippedNote({ skipped, pathOf }) {
   if (!skipped.length) return null;
   return note("warn", h("strong", {}, `${shortList(skipped.map(pathOf))}: `), "Skipped, because it is a marked copy. To mark a copy again, choose that file instead of its folder.");
 }
@@ -184,7 +185,7 @@ function warningsOf(copies) {
   return [...aboutImages, ...warningNotes([...aboutNode.values()])];
 }
 
-function summary({ copies, total, failed }) {
+function summary({ copies, total, failed, canContinue }) {
   const weak = copies.filter((copy) => copy.isWeak).length;
   const warned = copies.filter((copy) => copy.warnings.length && !copy.isWeak).length;
   const left = total - copies.length - failed;
@@ -194,7 +195,7 @@ function summary({ copies, total, failed }) {
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
     left && `Stopped with ${number(left)} left.`,
-    (failed || left) && copies.length && "Press Mark again to try the missing copies once more. The finished copies are kept.",
+    canContinue && copies.length && "Press Mark again to try the missing copies once more. The finished copies are kept.",
   ];
   let tone = weak || warned || !total ? "warn" : "good";
   if (failed || left) tone = "bad";
@@ -224,6 +225,32 @@ async function comparison(batch) {
   return h("figure", { id: "mark-figure" }, h("div", { class: "frame flip" }, before, after), h("figcaption", {}, button, " ", caption));
 }
 
+const hasResult = () => byId("mark-summary") !== null;
+
+/** Shows the result of the latest batch again, after something was taken out of it. */
+function showRest() {
+  const batch = latest;
+  for (const file of images.files) gallery.showProgress(file, batch);
+  outcome.run("show the copies", async ({ show }) => show(...(await result(batch, null))));
+}
+
+function removeImage(file) {
+  const hadResult = hasResult();
+  images.set(images.files.filter((other) => other !== file));
+  if (!hadResult || !latest) return;
+  latest.keepFiles(images.files);
+  showRest();
+}
+
+/** Removes an erased recipient from the copies, the result and the list. */
+async function dropErased(name) {
+  const names = await dropErasedCopies(name);
+  if (!names.size) return;
+  latest?.dropRecipients(names);
+  if (latest && hasResult()) showRest();
+  await dropListWith(names);
+}
+
 function onImagesChanged() {
   gallery.setFiles(images.files);
   // A title belongs to the images of its batch.
@@ -237,6 +264,7 @@ function onImagesChanged() {
 export function startMark() {
   cleanStorage();
   startRecipients();
+  onErased(dropErased);
   form.addEventListener("input", ({ target }) => (target === images.input ? onImagesChanged() : gallery.clearProgress()));
   // Images and a list may be dropped anywhere in the view.
   byId("view-mark").addEventListener("drop", ({ target, dataTransfer }) => {

@@ -45,7 +45,8 @@ async function showList({ signal, progress, show }) {
   const { recipients, warnings } = list;
   const count = h("strong", {}, plural(recipients.length, "recipient"));
   const item = (recipient) => h("li", {}, h("bdi", {}, recipient.for));
-  show(h("p", { role: "status" }, count, `, ${reading(list)}.`), ...warningNotes(warnings), h("ol", {}, ...recipients.map(item)));
+  // The list has no numbers, because those in the warnings count the lines of its text.
+  show(h("p", { role: "status" }, count, `, ${reading(list)}.`), ...warningNotes(warnings), h("ul", {}, ...recipients.map(item)));
 }
 
 /** Replaces the source of the list: `chosen` is a file, or null for the text. */
@@ -54,6 +55,15 @@ function useSource(chosen) {
   if (file) textarea.value = "";
   textarea.placeholder = file ? `The list is from ${file.name}. Type here to replace it.` : "";
   showPreview();
+}
+
+/** Empties the list, unless it is known to have none of the erased `names`. */
+export async function dropListWith(names) {
+  if (!hasRecipients()) return;
+  const list = await readRecipients().catch(() => null);
+  if (list && !list.recipients.some((recipient) => names.has(recipient.for))) return;
+  textarea.value = "";
+  useSource(null);
 }
 
 function showPreview() {

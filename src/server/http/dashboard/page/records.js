@@ -4,6 +4,7 @@
 import { fileDigest, requestJson } from "./api.js";
 import { byId, h, setText } from "./dom.js";
 import { eraseButton, onErased } from "./erasure.js";
+import { showBackupState } from "./last-backup.js";
 import { Outcome, onSubmit, typingPause } from "./outcome.js";
 import { dateAndTime, imageName, recipient, recordButton } from "./record.js";
 import { onShown } from "./router.js";
@@ -70,6 +71,7 @@ function showPage(cursors, wait) {
     progress("Reading the ledger…");
     await wait?.(signal);
     const { records, hasMore, total, consistency } = await readRecords(PAGE, cursors.at(-1), signal);
+    showBackupState();
     const pager = h(
       "div",
       { class: "actions" },

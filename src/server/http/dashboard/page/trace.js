@@ -4,6 +4,7 @@
 import { request, warningNotes } from "./api.js";
 import { byId, code, facts, h, note, svg } from "./dom.js";
 import { DropZone } from "./drop.js";
+import { onErased } from "./erasure.js";
 import { saveBlob, showImage } from "./image.js";
 import { traceRequest, traceWithOriginals } from "./originals.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
@@ -120,7 +121,7 @@ function result(response, notes) {
 function card(finding, response) {
   const { images, records } = finding;
   const isProved = records.length > 0;
-  const leads = finding.leads.filter(({ kind }) => kind !== "original" || verdictOn(finding) !== LEAD_VERDICTS.original);
+  const leads = finding.leads.filter(({ kind }) => kind !== "original" || decidingKind(finding) !== "original");
   const head = h("div", {}, h("h3", {}, titleOf(finding)), h("h4", { class: `verdict ${isProved ? "good" : "warn"}` }, verdictOn(finding)));
   return h(
     "article",
@@ -143,12 +144,17 @@ function titleOf({ images, records, leads }) {
   return kind === "forgery" || kind === "unconfirmed" ? `A watermark of ${title}` : title;
 }
 
+/** Returns the kind of lead that a finding's heading states, if any. */
+function decidingKind({ headline, records, leads }) {
+  return headline || records.length ? undefined : Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
+}
+
 /** Returns a finding's heading. */
 function verdictOn(finding) {
-  const { headline, images, records, leads } = finding;
+  const { headline, images, records } = finding;
   if (headline) return headline[0].toUpperCase() + headline.slice(1);
   if (records.length) return "Created by this cluster, without a recipient";
-  const kind = Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
+  const kind = decidingKind(finding);
   if (kind) return LEAD_VERDICTS[kind];
   // The node's lead below says why.
   return images.length ? "Recognised, but without a name" : "Only similar to a known image";
@@ -287,6 +293,8 @@ function partFigure({ width, height, view: { corners } }, file) {
 
 export function startTrace() {
   const start = () => outcome.run("trace the image", trace);
+  // The result may have the erased name.
+  onErased(() => outcome.clear());
   let leak = null;
   form.addEventListener("input", () => {
     // Originals belong to their leak. Only those that were added before any leak stay.

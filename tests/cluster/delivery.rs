@@ -325,7 +325,7 @@ fn node_counts_the_copies_since_the_last_backup_that_was_saved() {
     let mut office = Office::new();
     office.expect("$S mark kit/a.png --for anna; ! $S backup create --out - > /dev/full", 0, "");
     office.expect(
-        "$S backup create --out - > /dev/null && $S backup create --out /dev/null",
+        "$S backup create --out - > /dev/null && ! $S backup create --out /dev/null",
         0,
         "",
     );

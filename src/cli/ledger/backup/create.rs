@@ -162,8 +162,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         incomplete_destination(&args.out, args.force)?
     };
     out.publish(temporary).with_context(context)?;
-    // Nobody knows what becomes of the bytes in a pipe or a device.
-    if is_complete && !out.is_stdout() && out.path().is_file() {
+    // Standard output may be a pipe or a device, which need not keep the bytes.
+    if is_complete && !out.is_stdout() {
         tell_single_node(&cluster, &client, header.committed);
     }
     let created = CreatedBackup {

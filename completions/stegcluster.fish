@@ -97,7 +97,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (as by SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
 term\t''
 freeze\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l freeze-for -d 'With --signal freeze: the time until the leader resumes' -r
@@ -228,7 +228,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy: a name, or `Name <address>`; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for-file -d 'A list of recipients; `-` is standard input' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its file name, with its subdirectories]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -d 'Name of the image in the ledger [default: its path below the directory argument, or its file name]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s o -l out -d 'The directory for the copies; `-` writes a single copy to standard output [default: the image\'s directory]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l format -d 'Format of the copies: jpeg, png, webp, or auto (a JPEG or a HEIC gives a JPEG, a lossy WebP or AVIF a WebP, and a lossless image a PNG)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l background -d 'Fill transparent areas: white or black' -r

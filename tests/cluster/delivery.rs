@@ -13,6 +13,7 @@ use stegcluster_config::datadir::LAST_BACKUP_FILE;
 use stegcluster_fixtures::{has_terminal, known_command};
 use stegcluster_stego::default_cover;
 
+use crate::references::recording_proxy;
 use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
 
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
@@ -27,12 +28,11 @@ struct Office {
 
 impl Office {
     fn new() -> Self {
-        Self::with_nodes(1)
+        Self::with_cluster(Cluster::formed(1, &[]))
     }
 
-    fn with_nodes(count: usize) -> Self {
-        let office =
-            Self { cluster: Cluster::formed(count, &[]), dir: tempfile::tempdir().unwrap() };
+    fn with_cluster(cluster: Cluster) -> Self {
+        let office = Self { cluster, dir: tempfile::tempdir().unwrap() };
         fs::create_dir(office.dir.path().join("kit")).unwrap();
         fs::write(office.dir.path().join("kit/a.png"), default_cover()).unwrap();
         office
@@ -272,16 +272,28 @@ fn texts(output: &str, pointer: &str) -> Vec<String> {
 }
 
 #[test]
-fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
-    let mut office = Office::with_nodes(3);
+fn batch_uses_the_own_node_or_else_all_keeps_its_order_and_survives_a_crash() {
+    const TOKEN: &str = "a-token-that-all-three-nodes-accept";
+    let dir = tempfile::tempdir().unwrap();
+    let tokens = dir.path().join("tokens");
+    crate::support::write_private(&tokens, format!("embed office {TOKEN}\n"));
+    let mut cluster = Cluster::configured(3, &[&format!("tokens={}", tokens.display())]);
+    for index in 0..3 {
+        cluster.nodes[index].client = cluster.nodes[index].client.with_token(TOKEN);
+        cluster.start(index);
+    }
+    cluster.wait_healthy();
+    let mut office = Office::with_cluster(cluster);
     // Bytes after its end make a file another image.
     office.expect(
         "mkdir in; for n in a b c d e f; do (cat kit/a.png; echo $n) > in/$n.png; done",
         0,
         "",
     );
-    let mark =
-        |out: &str| format!("$S mark in/*.png --for ida --for tom --json --out {out} 2>/dev/null");
+    let with_token = format!("STEGCLUSTER_TOKEN={TOKEN} $S");
+    let mark = |out: &str| {
+        format!("{with_token} mark in/*.png --for ida --for tom --json --out {out} 2>/dev/null")
+    };
     let expected_files = |out: &str| {
         let names = ["a", "b", "c", "d", "e", "f"];
         names.map(|name| ["ida", "tom"].map(|to| format!("{out}/{to}/{name}.png"))).concat()
@@ -289,22 +301,28 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     office.expect("$S mark in/*.png kit --for ida --out first", 1, "would both be first/ida/a.png");
     assert_eq!(office.records(), 0);
 
-    let output = office.expect(&mark("first"), 0, "");
+    // With a token, the command takes a proxy for the node of somebody else.
+    let proxies = office.cluster.nodes.iter().map(|node| recording_proxy(node.http_port).0);
+    let servers = proxies.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+    let stranger = format!("export STEGCLUSTER_SERVERS={servers}");
+    let output = office.expect(&format!("{stranger}; {}", mark("first")), 0, "");
     assert_eq!(texts(&output, "/file"), expected_files("first"));
     let nodes = texts(&output, "/record/node");
     assert_eq!(BTreeSet::from_iter(&nodes).len(), 3, "{nodes:?}");
     assert!(nodes.chunks(2).all(|of_image| of_image[0] == of_image[1]), "{nodes:?}");
-    let traced = office.expect("$S trace --json first/ida/[abc].png 2>/dev/null", 0, "");
+    let traced =
+        office.expect(&format!("{with_token} trace --json first/ida/[abc].png 2>/dev/null"), 0, "");
     assert_eq!(texts(&traced, "/file"), ["first/ida/a.png", "first/ida/b.png", "first/ida/c.png"]);
 
     let mut child = office.shell(&mark("second")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
     let mut output = lines.next().unwrap();
-    office.cluster.kill(1);
+    assert_eq!(texts(&output, "/record/node"), ["n1"]);
+    office.cluster.kill(0);
     output.extend(lines);
     assert!(child.wait().unwrap().success(), "{output}");
     assert_eq!(texts(&output, "/file"), expected_files("second"));
-    assert_eq!(office.records(), 12 + 12);
+    assert_eq!(office.cluster.nodes[1].client.record_ids().unwrap().len(), 12 + 12);
 }
 
 #[test]

@@ -369,7 +369,7 @@ fn copy_gets_a_new_record_if_a_node_cannot_repeat_the_first() {
 }
 
 /// Starts a TCP proxy for `port`. Returns its own port, and all that clients have sent through it.
-fn recording_proxy(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
+pub fn recording_proxy(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
     let forward = |mut from: TcpStream, mut to: TcpStream, seen: Arc<Mutex<Vec<u8>>>| {
         std::thread::spawn(move || {
             let mut buffer = vec![0; 1 << 16];

@@ -131,7 +131,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", metavar="BINARY")
     parser.add_argument("--photos", type=pathlib.Path, required=True, metavar="DIR", help="JPEGs")
-    parser.add_argument("--directory", type=pathlib.Path, required=True, metavar="DIR", help="where the archive is kept")
+    parser.add_argument("--directory", type=pathlib.Path, required=True, metavar="DIR", help="holds the archive")
     parser.add_argument("--count", type=int, default=2000, help="(default: %(default)s)")
     options = parser.parse_args()
     photos, directory = [load(path) for path in sorted(options.photos.glob("*.jpg"))], options.directory.resolve()

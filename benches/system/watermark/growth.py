@@ -108,11 +108,11 @@ def ledger(options, binary, directory):
             command(node, "trace", options.subjects[0])
         traces_s, marks_s = collections.Counter(), collections.Counter()
         for photo, node in itertools.product(options.subjects, (small, large)):
-            traces_s[node] += command(node, "trace", photo)
+            traces_s[node] += command(node, "trace", "--blind", photo)
             marks_s[node] += command(node, "mark", photo, "--for=bob", f"--out={directory}/{node.http_port}/")
         sizes = f"{options.copies:,} copies against {SMALL_COPIES:,}"
         yield f"first mark of a photo, {sizes}", ratio(marks_s[large], marks_s[small])
-        yield "a trace that finds nothing, the same", ratio(traces_s[large], traces_s[small])
+        yield "a blind trace that finds nothing, the same", ratio(traces_s[large], traces_s[small])
         yield from operations(options, second, binary)
 
 

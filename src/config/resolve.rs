@@ -436,6 +436,7 @@ codec_threads: 3
             ("solo_after", "5", "--solo_after: solo_after: \"5\" is not a duration, such as 5s"),
             ("solo_after", "1s", "--solo_after: solo_after: must be longer than 2s"),
             ("supervise", "maybe", "--supervise: supervise: \"maybe\" is neither true nor false"),
+            ("references", "off", "references: \"off\" is neither true nor false"),
             ("codec_threads", "0", "\"0\" is not an integer from 1 to 1024"),
             ("log.format", "xml", "unknown variant `xml`, expected `text` or `json`"),
             ("log.filter", "inof", "\"inof\" is not a log level"),

@@ -125,7 +125,8 @@ if has_tools cropping jpegtran; then
 else
   run cp photo.press.jpg leak.jpg
 fi
-run stegcluster trace leak.jpg --report leak.html --servers "$n3" | tee "$data/trace"
+echo "Only the node that has marked the photo has its reference, so n3 also gets the original."
+run stegcluster trace leak.jpg --original photo.jpg --report leak.html --servers "$n3" | tee "$data/trace"
 grep -q 'the copy made for press' "$data/trace" || fail "trace did not name press"
 ! grep -q 'legal' "$data/trace" || fail "trace named legal"
 

@@ -23,11 +23,11 @@ BINARY := $(or $(STEGCLUSTER),$(TARGET_DIR)/release/stegcluster)
 BUILD_BINARY := $(if $(STEGCLUSTER),,build)
 
 .PHONY: help demo test install uninstall check test-slow browser-test sim setup clean \
-  build static reader package release pictures fuzz audit bench-links bench-class bench-marks
+  build static reader package release pictures fuzz audit bench-links bench-class bench-marks bench-commands
 
 # The default target lists the headings and the descriptions that follow two hash signs.
 help:
-	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
 ## Start here
 
@@ -167,9 +167,19 @@ bench-links: $(BUILD_BINARY) ## Compare the failover with that of etcd, as in th
 bench-class: $(BUILD_BINARY) ## Play the guide's demonstration before 30 tabs and ten phones that fetch the reader
 	benches/system/cluster/classroom.py $(BINARY)
 
+# The benchmarks with photos share one Python environment.
+BENCH_VENV := $(TARGET_DIR)/tmp/watermark
+INSTALL_BENCH_VENV := ./tests/python.sh $(BENCH_VENV) benches/system/watermark/requirements.txt
+PHOTOS_FLAG = --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos))
+
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm
 # and libmagic.
 bench-marks: $(BUILD_BINARY) ## Mark, leak, attack and trace the photos in PHOTOS=DIR
-	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
-	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(BINARY)) \
-	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(MARKS)
+	@$(INSTALL_BENCH_VENV)
+	@$(BENCH_VENV)/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(BINARY)) $(PHOTOS_FLAG) $(MARKS)
+
+# COMMANDS takes more options, such as COMMANDS='--only HEIC --runs 5'. The script names the programs
+# that it lacks.
+bench-commands: $(BUILD_BINARY) ## Time each feature beside its baseline, with the 12-megapixel JPEGs in PHOTOS=DIR
+	@$(INSTALL_BENCH_VENV)
+	@$(BENCH_VENV)/bin/python benches/system/commands/run.py $(abspath $(BINARY)) $(PHOTOS_FLAG) $(COMMANDS)

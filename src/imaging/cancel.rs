@@ -50,6 +50,15 @@ impl CancelFlag {
     }
 }
 
+/// Makes `work` a part of this thread's job, although a new thread runs it.
+pub(crate) fn inherit(work: impl FnOnce() + Send) -> impl FnOnce() + Send {
+    let flag = CURRENT.with_borrow(Clone::clone);
+    move || {
+        CURRENT.set(flag);
+        work();
+    }
+}
+
 /// Returns true if the job on this thread was cancelled.
 pub(crate) fn is_requested() -> bool {
     CURRENT.with_borrow(|flag| flag.as_ref().is_some_and(CancelFlag::is_cancelled))

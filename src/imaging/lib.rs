@@ -31,6 +31,7 @@ pub mod loss;
 pub mod lossy;
 pub mod luma;
 pub mod metadata;
+pub mod parallel;
 pub mod pdq;
 mod pixel_digest;
 pub mod png;

@@ -7,6 +7,7 @@ use super::frame::Component;
 use super::{COEFFICIENT_MAX, Jpeg, JpegError};
 use crate::dct::{decode_block, forward_dct};
 use crate::decode::{Image, Shape};
+use crate::parallel::split_rows;
 use crate::simd::{round_to_i32, vectorised};
 
 /// Returns the memory that [`Jpeg::read`] needs for the coefficients, in bytes. Parses only the
@@ -65,15 +66,24 @@ fn samples(component: &Component, coefficients: &[i16], steps: &[u16; 64]) -> Im
     let Component { width, height, blocks_wide, .. } = *component;
     let steps = steps.map(f32::from);
     let mut raster = vec![0; width * height];
+    let blocks = coefficients.as_chunks::<64>().0;
+    split_rows(&mut raster, 8 * width, |block_row, rows| {
+        decode_rows(&blocks[block_row * blocks_wide..], &steps, width, rows);
+    });
+    Image { shape: Shape::grey(width as u32, height as u32), raster }
+}
+
+/// Fills `raster`, whose rows have `width` samples, from the first of the `blocks`.
+fn decode_rows(blocks: &[[i16; 64]], steps: &[f32; 64], width: usize, raster: &mut [u8]) {
+    let blocks_wide = width.div_ceil(8);
     // 8 rows of the image, padding included.
     let mut band = vec![[0; 8]; 8 * blocks_wide];
-    let blocks = coefficients.as_chunks::<64>().0.chunks_exact(blocks_wide);
-    for (blocks, rows) in blocks.zip(raster.chunks_mut(8 * width)) {
+    for (blocks, rows) in blocks.chunks_exact(blocks_wide).zip(raster.chunks_mut(8 * width)) {
         vectorised(
             #[inline(always)]
             || {
                 for (x, block) in blocks.iter().enumerate() {
-                    let decoded = decode_block(block, &steps);
+                    let decoded = decode_block(block, steps);
                     let mut samples = [[0; 8]; 8];
                     let pairs = samples.as_flattened_mut().iter_mut().zip(decoded.as_flattened());
                     for (sample, &value) in pairs {
@@ -89,7 +99,6 @@ fn samples(component: &Component, coefficients: &[i16], steps: &[u16; 64]) -> Im
             row.copy_from_slice(&decoded.as_flattened()[..width]);
         }
     }
-    Image { shape: Shape::grey(width as u32, height as u32), raster }
 }
 
 impl Jpeg {

@@ -86,6 +86,7 @@ pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::metadata::{has_free_text, has_position};
+use stegcluster_imaging::parallel;
 
 use self::cache::PixelCover;
 use self::capacity::EmbedPlan;
@@ -241,7 +242,9 @@ impl Codec {
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
-        let stego = cover.embed(params)?;
+        let ((pdq, safe_size), stego) =
+            parallel::join(|| (cover.pdq(), cover.safe_size()), || cover.embed(params));
+        let stego = stego?;
         let (file, mut losses) = match &source {
             JpegSource::Converted(precover) => {
                 precover.conversion.add_metadata(&stego.file, params.metadata)
@@ -250,14 +253,14 @@ impl Codec {
         };
         losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
         let risk = Risk::of_request(plan.encrypted, params.is_common)
-            .or_else(|| Risk::of_size(stego.packed_bytes, cover.safe_size()));
+            .or_else(|| Risk::of_size(stego.packed_bytes, safe_size));
         let shape = cover.shape;
         Ok(StegoImage {
             file: file.into(),
             method: plan.method,
             warnings: warnings(risk, stego.overwrites, &losses),
             cover_info: cover_info(&shape, plan),
-            pdq: cover.pdq(),
+            pdq,
         })
     }
 

@@ -11,8 +11,8 @@ use sha2::{Digest, Sha256};
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::decode::{ImageFile, Shape};
 use stegcluster_imaging::jpeg::{Jpeg, JpegError};
-use stegcluster_imaging::limits;
 use stegcluster_imaging::pdq::hash_image;
+use stegcluster_imaging::{limits, parallel};
 use stegcluster_types::{Method, PdqHash};
 use zeroize::Zeroizing;
 
@@ -148,7 +148,8 @@ impl JpegCover {
             let positions = randomise_salt(values.to_mut(), self.costs(), params.seed);
             changes = positions.into_iter().map(|pos| (pos, values[pos])).collect();
         }
-        let master = master_key(&self.jpeg, &values, params.passphrase);
+        let derive_key = || master_key(&self.jpeg, &values, params.passphrase);
+        let (master, costs) = parallel::join(derive_key, || self.costs());
         let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, BitsPerSample::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = match plan.encrypted {
@@ -157,7 +158,7 @@ impl JpegCover {
             true => SearchEffort::Thorough,
             false => SearchEffort::Fast,
         };
-        let file = self.write(changes, &master, &ciphertext, effort)?;
+        let file = self.write(changes, costs, &master, &ciphertext, effort)?;
         let overwrites = self.has_payload(&master)
             || (plan.encrypted && self.has_payload(&MasterKey::well_known()));
         Ok(JpegStego { file, packed_bytes: packed.bytes.len() as u64, overwrites })
@@ -168,13 +169,14 @@ impl JpegCover {
     fn write(
         &self,
         mut changes: Vec<(usize, i16)>,
+        costs: &[u16],
         master: &MasterKey,
         ciphertext: &Ciphertext,
         effort: SearchEffort,
     ) -> Result<Vec<u8>> {
         let values = &self.jpeg.luma().values;
         let salt_changes = changes.len();
-        let mut costs = Cow::Borrowed(self.costs());
+        let mut costs = Cow::Borrowed(costs);
         if matches!(effort, SearchEffort::SparingBlanks) {
             for block in safety::jpeg::blank_blocks(self.jpeg.luma()) {
                 costs.to_mut()[block * MODES.len()..][..MODES.len()].fill(BLANK_COST);
@@ -222,13 +224,31 @@ pub(crate) fn extract(
     passphrase: Option<&Passphrase>,
     reserve: ReserveFn<'_>,
 ) -> Result<Secret> {
-    let jpeg = match read(file) {
+    match read(file) {
         // Embedding rejects such a file, so it cannot have a payload.
-        Err(StegoError::UnsuitableJpeg { .. }) => return Err(StegoError::NoPayload),
-        read => read?,
+        Err(StegoError::UnsuitableJpeg { .. }) => Err(StegoError::NoPayload),
+        read => extract_parsed(&read?, passphrase, reserve),
+    }
+}
+
+/// Returns true if `file` is a JPEG with a secret, open or with this `passphrase`.
+pub(crate) fn has_secret(file: &[u8], passphrase: Option<&Passphrase>) -> bool {
+    let Ok(jpeg) = read(file) else { return false };
+    let opens = |passphrase| {
+        // The secret is not needed, so it gets no memory.
+        let result = extract_parsed(&jpeg, passphrase, &mut |_| false);
+        matches!(result, Ok(_) | Err(StegoError::OutOfMemory))
     };
+    opens(None) || (passphrase.is_some() && opens(passphrase))
+}
+
+fn extract_parsed(
+    jpeg: &Jpeg,
+    passphrase: Option<&Passphrase>,
+    reserve: ReserveFn<'_>,
+) -> Result<Secret> {
     let plane = jpeg.luma();
-    let master = master_key(&jpeg, &plane.values, passphrase);
+    let master = master_key(jpeg, &plane.values, passphrase);
     let decoder = adaptive::StcDecoder::new(lsbs(&plane.values).into(), &master);
     let decoder = decoder.ok_or(StegoError::NoPayload)?;
     let head = decoder.head();

@@ -46,7 +46,11 @@ pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
     if is_double_compressed(blocks) {
         return Err(NoSafeSize::DoubleCompression);
     }
-    let count_nonzero = |block: &[i16; 64]| block[1..].iter().filter(|value| **value != 0).count();
+    // Counting whole blocks in 16 bits vectorises.
+    let count_nonzero = |block: &[i16; 64]| {
+        let all = block.iter().fold(0_u16, |count, &value| count.wrapping_add((value != 0).into()));
+        usize::from(all) - usize::from(block[0] != 0)
+    };
     let nonzero: usize = blocks.iter().map(count_nonzero).sum();
     // In a larger image, the safe payload grows only with the square root of the area (Ker, Pevny,
     // Kodovsky, Fridrich 2008, "The square root law of steganographic capacity").

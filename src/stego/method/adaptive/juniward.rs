@@ -9,6 +9,8 @@
 use pulp::{Arch, Simd, WithSimd};
 use stegcluster_imaging::dct::{BASIS, decode_block};
 use stegcluster_imaging::jpeg::{DctPlane, UNQUANTISED_SCALE};
+use stegcluster_imaging::parallel::split_rows;
+use wide::f32x8;
 
 use super::WET_COST;
 use super::hill::CostMap;
@@ -78,7 +80,9 @@ pub(crate) fn precover_costs(plane: &DctPlane, unquantised: &[i16]) -> CostMap {
 /// `steps`.
 fn costs_in(plane: &DctPlane, values: &[i16], steps: [f32; 64]) -> CostMap {
     let mut costs = vec![0; plane.values.len() / 64 * MODES.len()];
-    Arch::new().dispatch(UniwardKernel { plane, values, steps, costs: &mut costs });
+    split_rows(&mut costs, plane.blocks_wide * MODES.len(), |first_row, costs| {
+        Arch::new().dispatch(UniwardKernel { plane, values, steps, first_row, costs });
+    });
     costs
 }
 
@@ -95,6 +99,8 @@ struct UniwardKernel<'a> {
     plane: &'a DctPlane,
     values: &'a [i16],
     steps: [f32; 64],
+    /// The row of blocks with which `costs` begins.
+    first_row: usize,
     costs: &'a mut [u16],
 }
 
@@ -104,10 +110,11 @@ impl WithSimd for UniwardKernel<'_> {
     /// Processes one row of blocks per iteration, with a sliding window for each filter stage.
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
-        let Self { plane, values, steps, costs } = self;
+        let Self { plane, values, steps, first_row, costs } = self;
         let width = plane.blocks_wide * 8;
         let height = plane.blocks_high * 8;
-        let samples = decode(values, &steps, plane.blocks_wide);
+        let row_costs = plane.blocks_wide * MODES.len();
+        let mut samples = SampleRows::new(values, steps, width);
         // Pad rows to whole SIMD vectors, which have up to 16 lanes.
         let row = (width + MARGIN).next_multiple_of(16);
         let rows = || vec![vec![0.0; row]; SUPPORT];
@@ -118,14 +125,14 @@ impl WithSimd for UniwardKernel<'_> {
         let mut sums = CostSums::new(plane, row);
         // A block's costs depend on `MARGIN` rows above and below it, so the first four iterations
         // only fill the windows.
-        for step in 0..plane.blocks_high + 4 {
+        for step in 0..costs.len() / row_costs + 4 {
             stegcluster_imaging::cancel::checkpoint();
             low.rotate_left(8);
             high.rotate_left(8);
             weights.iter_mut().for_each(|band| band.rotate_left(8));
             for new in MARGIN..SUPPORT {
-                let y = mirror((step * 8 + new) as isize - 32, height);
-                pad_symmetric(&samples[y * width..][..width], &mut line);
+                let y = mirror(((first_row + step) * 8 + new) as isize - 32, height);
+                pad_symmetric(samples.row(y), &mut line);
                 filter_row(simd, &line, &mut low[new], &mut high[new]);
             }
             for new in 0..8 {
@@ -135,27 +142,43 @@ impl WithSimd for UniwardKernel<'_> {
                 compute_weights(simd, low, high, out);
             }
             if let Some(y) = step.checked_sub(4) {
-                let blocks = plane.blocks_wide * MODES.len();
                 sums.sum_columns(simd, &weights);
-                sums.sum_rows(&mut costs[y * blocks..][..blocks]);
+                sums.sum_rows(&mut costs[y * row_costs..][..row_costs]);
             }
         }
     }
 }
 
-/// Decodes the luma without rounding, clipping or level shift. The high-pass filters ignore the
-/// constant offset.
-#[inline(always)]
-fn decode(values: &[i16], steps: &[f32; 64], blocks_wide: usize) -> Vec<f32> {
-    let width = blocks_wide * 8;
-    let mut samples = vec![0.0; values.len()];
-    for (index, block) in values.as_chunks::<64>().0.iter().enumerate() {
-        let corner = index / blocks_wide * 8 * width + index % blocks_wide * 8;
-        for (y, line) in decode_block(block, steps).into_iter().enumerate() {
-            samples[corner + y * width..][..8].copy_from_slice(&line);
-        }
+/// Decodes the luma on demand, without rounding, clipping or level shift. The high-pass filters
+/// ignore the constant offset.
+struct SampleRows<'a> {
+    values: &'a [i16],
+    steps: [f32; 64],
+    /// The row of blocks that `band` holds.
+    block_row: Option<usize>,
+    /// Eight rows of samples.
+    band: Vec<f32>,
+}
+
+impl<'a> SampleRows<'a> {
+    fn new(values: &'a [i16], steps: [f32; 64], width: usize) -> Self {
+        Self { values, steps, block_row: None, band: vec![0.0; 8 * width] }
     }
-    samples
+
+    #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
+    #[cfg_attr(target_arch = "wasm32", inline(never))]
+    fn row(&mut self, y: usize) -> &[f32] {
+        let width = self.band.len() / 8;
+        if self.block_row.replace(y / 8) != Some(y / 8) {
+            let values = &self.values[y / 8 * self.band.len()..][..self.band.len()];
+            for (x, block) in values.as_chunks::<64>().0.iter().enumerate() {
+                for (y, line) in decode_block(block, &self.steps).into_iter().enumerate() {
+                    self.band[y * width + x * 8..][..8].copy_from_slice(&line);
+                }
+            }
+        }
+        &self.band[y % 8 * width..][..width]
+    }
 }
 
 /// Copies a row of samples to `line`, with its mirror image on both sides.
@@ -225,8 +248,8 @@ struct CostSums {
     /// The [`wavelet_impact`] of the low-pass filter.
     low: [[f32; SUPPORT]; 8],
     high: [[f32; SUPPORT]; 8],
-    low_transposed: [[f32; 8]; SUPPORT],
-    high_transposed: [[f32; 8]; SUPPORT],
+    low_transposed: [f32x8; SUPPORT],
+    high_transposed: [f32x8; SUPPORT],
     /// The normalised quantisation step of each mode.
     scales: [f32; MODES.len()],
     /// The column sums for each vertical frequency. Entry 0 is for the horizontally low-pass
@@ -240,7 +263,7 @@ impl CostSums {
         let low = wavelet_impact(&LOW_PASS);
         let high = wavelet_impact(&HIGH_PASS);
         let transpose = |impact: &[[f32; SUPPORT]; 8]| {
-            std::array::from_fn(|value| std::array::from_fn(|freq| impact[freq][value]))
+            std::array::from_fn(|value| f32x8::from_array(impact.map(|freq| freq[value])))
         };
         // Normalise by one quantisation step, so that costs have the same range at any quality.
         let unit = UNIT / f32::from(plane.steps[1].max(1));
@@ -284,23 +307,27 @@ impl CostSums {
         }
     }
 
-    /// Writes the costs of a row of blocks.
+    /// Writes the costs of a row of blocks. The compiler does not vectorise this by itself.
     #[cfg_attr(not(target_arch = "wasm32"), inline(always))]
     #[cfg_attr(target_arch = "wasm32", inline(never))]
     fn sum_rows(&self, costs: &mut [u16]) {
         for (index, costs) in costs.as_chunks_mut::<{ MODES.len() }>().0.iter_mut().enumerate() {
-            let mut sums = [[0.0_f32; 8]; FREQS];
-            for (sums, columns) in sums.iter_mut().zip(&self.columns) {
-                let [low, high] = columns.each_ref().map(|c| &c[index * 8..][..SUPPORT]);
-                for value in 0..SUPPORT {
-                    for freq in 0..8 {
-                        sums[freq] += low[value] * self.low_transposed[value][freq];
-                        sums[freq] += high[value] * self.high_transposed[value][freq];
-                    }
+            let mut columns = [[&[0.0; SUPPORT]; 2]; FREQS];
+            for (window, column) in
+                columns.as_flattened_mut().iter_mut().zip(self.columns.as_flattened())
+            {
+                *window = column[index * 8..].first_chunk().expect("a row includes the margin");
+            }
+            let mut sums = [f32x8::ZERO; FREQS];
+            for value in 0..SUPPORT {
+                for freq in 0..FREQS {
+                    let [low, high] = columns[freq];
+                    sums[freq] += f32x8::splat(low[value]) * self.low_transposed[value];
+                    sums[freq] += f32x8::splat(high[value]) * self.high_transposed[value];
                 }
             }
             for ((cost, mode), scale) in costs.iter_mut().zip(MODES).zip(self.scales) {
-                let sum = sums[usize::from(mode / 8)][usize::from(mode % 8)];
+                let sum = sums[usize::from(mode / 8)].as_array()[usize::from(mode % 8)];
                 *cost = (sum * scale).clamp(1.0, f32::from(WET_COST - 1)) as u16;
             }
         }
@@ -316,7 +343,8 @@ mod tests {
     /// Computes the costs directly from the definition of J-UNIWARD.
     fn reference_costs(plane: &DctPlane) -> Vec<f64> {
         let (width, height) = (plane.blocks_wide * 8, plane.blocks_high * 8);
-        let samples = decode(&plane.values, &plane.steps.map(f32::from), plane.blocks_wide);
+        let mut rows = SampleRows::new(&plane.values, plane.steps.map(f32::from), width);
+        let samples: Vec<f32> = (0..height).flat_map(|y| rows.row(y).to_vec()).collect();
         let inside =
             |y: isize, x: isize| f64::from(samples[mirror(y, height) * width + mirror(x, width)]);
         let bands = [(LOW_PASS, HIGH_PASS), (HIGH_PASS, LOW_PASS), (HIGH_PASS, HIGH_PASS)];
@@ -359,13 +387,29 @@ mod tests {
         costs
     }
 
-    #[test]
-    fn costs_match_the_reference() {
-        let (blocks_wide, blocks_high) = (3, 2);
+    fn noisy_plane(blocks_wide: usize, blocks_high: usize) -> DctPlane {
         let bytes = noise(1, blocks_wide * blocks_high * 64);
         let values = bytes.iter().map(|byte| i16::from(byte / 4) - 32).collect();
         let steps = std::array::from_fn(|mode| 5 + mode as u16);
-        let plane = DctPlane { blocks_wide, blocks_high, values, steps };
+        DctPlane { blocks_wide, blocks_high, values, steps }
+    }
+
+    #[test]
+    fn costs_are_the_same_from_any_row_on() {
+        let plane = &noisy_plane(3, 9);
+        let whole = costs(plane);
+        for first_row in 1..plane.blocks_high {
+            let expected = &whole[first_row * plane.blocks_wide * MODES.len()..];
+            let costs = &mut vec![0; expected.len()];
+            let (values, steps) = (&plane.values, plane.steps.map(f32::from));
+            Arch::new().dispatch(UniwardKernel { plane, values, steps, first_row, costs });
+            assert_eq!(costs, expected, "from row {first_row}");
+        }
+    }
+
+    #[test]
+    fn costs_match_the_reference() {
+        let plane = noisy_plane(3, 2);
         for (i, (fast, slow)) in costs(&plane).iter().zip(reference_costs(&plane)).enumerate() {
             let difference = (f64::from(*fast) - slow).abs();
             assert!(difference < 1.0 + slow * 1e-3, "{i}: {fast}, not {slow}");

@@ -20,8 +20,9 @@ mod spectrum;
 mod tests;
 mod writer;
 
-use stegcluster_imaging::decode::{Image, ImageFile, Shape, is_jpeg};
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::luma::luma;
+use stegcluster_imaging::parallel;
 use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
 
 use self::cover::RobustCover;
@@ -31,6 +32,7 @@ use self::plane::{Plane, Size};
 use self::spectrum::{frame, frame_size};
 use self::writer::{Change, Writer};
 use crate::error::{Result, StegoError};
+use crate::method::jpeg;
 use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret};
 use crate::payload::keys::{MasterKey, Passphrase};
 use crate::payload::warning::ExtractWarning;
@@ -81,15 +83,19 @@ pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
 }
 
 /// Implements [`embed_robust`]. Derives the key only if the secret may fit.
-fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> Result<StegoImage> {
+fn embed_with_key(
+    params: &EmbedParams<'_>,
+    key: impl FnOnce() -> MasterKey + Send,
+) -> Result<StegoImage> {
     params.check_secret_size()?;
     let source = params.cover.open()?;
     let Shape { width, height, .. } = source.upright_shape();
     let (packed, available_bytes) = pack(params, &source.shape())?;
     let needed_bytes = packed.bytes.len() as u64;
-    let has_ordinary_secret = has_ordinary_secret(params);
-    let master = key();
-    let cover = RobustCover::open(source)?;
+    let (master, (has_ordinary_secret, cover)) = parallel::join(key, || {
+        (jpeg::has_secret(params.cover.bytes, params.passphrase), RobustCover::open(source))
+    });
+    let cover = cover?;
     let overwrites = has_ordinary_secret || reader::read(&cover.host.luma, &master).is_ok();
     let written = write_checked(&cover, &master, params.seed, &packed)?;
     let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
@@ -121,18 +127,6 @@ pub(crate) fn pack<'a>(params: &EmbedParams<'a>, shape: &Shape) -> Result<(Packe
         return Err(StegoError::RobustTooLarge { needed_bytes, available_bytes });
     }
     Ok((packed, available_bytes))
-}
-
-/// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this
-/// passphrase.
-fn has_ordinary_secret(params: &EmbedParams<'_>) -> bool {
-    let file = params.cover.bytes;
-    let opens = |passphrase| {
-        // The secret is not needed, so it gets no memory.
-        let result = crate::method::jpeg::extract(file, passphrase, &mut |_| false);
-        matches!(result, Ok(_) | Err(StegoError::OutOfMemory))
-    };
-    is_jpeg(file) && (opens(None) || params.passphrase.is_some_and(|it| opens(Some(it))))
 }
 
 fn packed_bytes_max(shape: &Shape) -> Option<usize> {

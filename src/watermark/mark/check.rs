@@ -20,6 +20,9 @@ const DETECTED_SCORE: f32 = 10.0;
 /// A strength is enough if a trial copy reaches this score in all checks. The scores of other
 /// copies differ by about 1, so they need no check if the first one reaches it.
 pub(crate) const AMPLE_SCORE: f32 = 14.0;
+/// If any copy reaches this score in all checks, a trial copy would reach [`AMPLE_SCORE`]. Among 12
+/// copies of each of six photos, the lowest scores differed by at most 1.4.
+pub(crate) const CERTAIN_SCORE: f32 = 19.0;
 /// An image is invisible on a background if its mean deviation from that is less than this share
 /// of its deviation from the other background.
 const VISIBLE_SHARE: f64 = 0.25;

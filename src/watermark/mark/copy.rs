@@ -25,10 +25,10 @@ use stegcluster_types::{
     Attack, Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal,
 };
 
-use crate::mark::check::{AMPLE_SCORE, Checker, Subject, lowest_score};
+use crate::mark::check::{AMPLE_SCORE, CERTAIN_SCORE, Checker, Subject, lowest_score};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
 use crate::mark::error::WatermarkError;
-use crate::mark::graphic;
+use crate::mark::graphic::{self, GraphicStrength};
 use crate::mark::hidden::clear_hidden_colours;
 use crate::signal::pattern::SIDE;
 use crate::signal::strokes::is_text;
@@ -40,14 +40,14 @@ use crate::warning::{Improvement, WatermarkWarning};
 
 /// Maximum gain that compensates for JPEG quantisation.
 const GAIN_MAX: f32 = 4.0;
-/// The gains to try for a photo that is encoded with loss.
-const LOSSY_BOOSTS: [f32; 3] = [1.0, 1.4, 2.0];
+/// The gains to try if a photo that is encoded with loss needs more than 1.
+const LOSSY_BOOSTS: [f32; 2] = [1.4, 2.0];
+/// The id of a trial copy. It is fixed, so that a tuning does not depend on the first recipient.
+const TRIAL_ID: u64 = 0;
 /// Lower scores are mostly noise, so their differences mean nothing.
 const NOISE_SCORE: f32 = 6.0;
 /// The watermark is weak if the image's long side has fewer pixels than this.
 const LONG_SIDE_ROBUST: u32 = 512;
-/// The quality of a lossy encoder until a trial copy has adjusted it.
-const INITIAL_QUALITY: u8 = 80;
 /// A lossy copy of a lossy original gets a warning if it is more than this many times as large.
 const LOSSY_GROWTH_MAX: u64 = 2;
 /// The same limit if the original or the copy is lossless.
@@ -122,7 +122,10 @@ impl CopyOptions {
 pub struct HostImage {
     data: HostData,
     plan: WatermarkPlan,
-    strength: Strength,
+    /// The first tuning that is tried.
+    weakest: Tuning,
+    /// The tuning of all copies. For a photo that is encoded with loss, the first copy sets it.
+    tuning: OnceLock<Tuning>,
     /// The luma of a page of text, for the checks with the original. `None` for any other image.
     page: Option<Layer>,
     /// The warnings that apply to all copies.
@@ -154,25 +157,35 @@ struct Raster {
     white: u16,
     metadata: ImageMetadata,
     /// `None` for a PNG.
+    format: Option<LossyFormat>,
+}
+
+/// A strength of the watermark, and the lossy encoder that suits it, if the copies need one.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Tuning {
+    strength: Strength,
     encoder: Option<LossyEncoder>,
 }
 
-/// The result of checking a trial copy at one strength.
+/// An encoded copy and the results of its checks.
+struct CheckedFile {
+    file: Bytes,
+    checks: Vec<RobustnessCheck>,
+}
+
+/// The result of checking a trial copy.
 struct Trial {
-    strength: Strength,
-    /// The lossy encoder that suits this strength, if the copies need one.
-    encoder: Option<LossyEncoder>,
+    tuning: Tuning,
     /// It is 0 if all checks reach [`AMPLE_SCORE`], and lower by what they lack.
     merit: f32,
     lowest_score: f32,
 }
 
 impl Trial {
-    fn new(strength: Strength, encoder: Option<LossyEncoder>, checks: &[RobustnessCheck]) -> Self {
+    fn new(tuning: Tuning, checks: &[RobustnessCheck]) -> Self {
         let scores = checks.iter().map(|check| check.score.clamp(NOISE_SCORE, AMPLE_SCORE));
         Self {
-            strength,
-            encoder,
+            tuning,
             merit: scores.map(|score| score - AMPLE_SCORE).sum(),
             lowest_score: lowest_score(checks),
         }
@@ -244,7 +257,8 @@ impl HostImage {
         let mut host = Self {
             data,
             plan,
-            strength: Strength::default(),
+            weakest: Tuning::default(),
+            tuning: OnceLock::new(),
             page,
             warnings,
             ample_checks: OnceLock::new(),
@@ -256,13 +270,18 @@ impl HostImage {
             thumbnail,
         };
         drop(upright);
-        host.calibrate(embedder)?;
+        host.weakest = host.tune(embedder, host.weakest_strength(embedder))?;
+        if host.plan.is_graphic() {
+            host.tuning = host.calibrate(embedder)?.into();
+        } else if host.weakest.encoder.is_none() {
+            host.tuning = host.weakest.into();
+        }
         Ok(host)
     }
 
     /// Returns what the watermark of the copies consists of. A trace needs to know that.
     pub fn signal(&self) -> Signal {
-        signal_of(self.strength)
+        signal_of(self.tuning.get().unwrap_or(&self.weakest).strength)
     }
 
     /// Returns a copy that is watermarked with `id`. `embedder` must be the one passed to
@@ -274,13 +293,12 @@ impl HostImage {
     /// [`WatermarkError::Unreadable`] if the watermark cannot be read from the encoded copy, and
     /// [`WatermarkError::Image`] if the copy cannot be encoded.
     pub fn embed(&self, embedder: &Embedder, id: u64) -> Result<MarkedCopy, WatermarkError> {
-        let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
-        let checks = match self.ample_checks.get() {
-            Some(checks) => checks.clone(),
-            None => {
-                let subject = self.page.as_ref().map_or(Subject::Photo, Subject::Page);
-                check_file(Checker { embedder, signal: self.signal(), subject }, &file, id)?
+        let CheckedFile { file, checks } = match (self.tuning.get(), self.ample_checks.get()) {
+            (Some(&tuning), Some(checks)) => {
+                CheckedFile { file: self.encode(embedder, tuning, id)?, checks: checks.clone() }
             }
+            (Some(&tuning), None) => self.encode_and_check(embedder, tuning, id)?,
+            (None, _) => self.embed_and_calibrate(embedder, id)?,
         };
         if !checks[0].detected {
             return Err(WatermarkError::Unreadable { improvement: self.improvement(&checks) });
@@ -310,83 +328,115 @@ impl HostImage {
         Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
     }
 
-    /// Selects the lowest strength whose trial copy passes the checks, and the lossy encoder for
-    /// it. A photo that stays a JPEG or becomes a PNG needs no trial.
-    fn calibrate(&mut self, embedder: &Embedder) -> Result<(), ImageError> {
+    /// Makes the first copy of a photo that is encoded with loss. Most such copies pass so clearly
+    /// that a trial copy would only double the time.
+    fn embed_and_calibrate(&self, embedder: &Embedder, id: u64) -> Result<CheckedFile, ImageError> {
+        let weakest = self.encode_and_check(embedder, self.weakest, id)?;
+        let is_certain = lowest_score(&weakest.checks) >= CERTAIN_SCORE;
+        let tuning = if is_certain { self.weakest } else { self.calibrate(embedder)? };
+        let tuning = *self.tuning.get_or_init(|| tuning);
+        if tuning == self.weakest {
+            Ok(weakest)
+        } else {
+            self.encode_and_check(embedder, tuning, id)
+        }
+    }
+
+    /// Returns the first strength that is tried. For a JPEG, it makes up for the quantisation.
+    fn weakest_strength(&self, embedder: &Embedder) -> Strength {
+        let mut strength = Strength::default();
         if let HostData::Jpeg(jpeg) = &self.data {
-            let gain = |strength| quantisation_gain(jpeg, embedder.signal(&self.plan, strength, 0));
-            let boost = gain(self.strength.without_low_band());
+            let gain =
+                |strength| quantisation_gain(jpeg, embedder.signal(&self.plan, strength, TRIAL_ID));
+            let boost = gain(strength.without_low_band());
             // In a graphic, only the textured areas have the low band.
             let low_boost = if self.plan.is_graphic() {
                 1.0
             } else {
-                gain(Strength { boost: 0.0, ..self.strength })
+                gain(Strength { boost: 0.0, ..strength })
             };
-            self.strength = Strength { boost, low_boost, ..self.strength };
+            strength = Strength { boost, low_boost, ..strength };
         }
-        let base = self.strength;
-        let strengths = match (self.plan.is_graphic(), self.encoder()) {
-            (true, _) => {
-                let first = if self.page.is_some() { graphic::FIRST_PAGE_STRENGTH } else { 0 };
-                let strengths = graphic::STRENGTHS[first..].iter();
-                strengths.map(|&graphic| Strength { graphic, ..base }).collect()
-            }
-            (false, Some(_)) => LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec(),
-            (false, None) => return Ok(()),
+        Strength { graphic: self.graphic_strengths()[0], ..strength }
+    }
+
+    /// Returns the strengths to try if the image is a graphic, the lowest first.
+    fn graphic_strengths(&self) -> &'static [GraphicStrength] {
+        let first = if self.page.is_some() { graphic::FIRST_PAGE_STRENGTH } else { 0 };
+        &graphic::STRENGTHS[first..]
+    }
+
+    /// Chooses the quality of the lossy encoder for `strength`, so that the copy of a lossy
+    /// original is at most twice as large.
+    fn tune(&self, embedder: &Embedder, strength: Strength) -> Result<Tuning, ImageError> {
+        let HostData::Raster(Raster { image, white, metadata, format: Some(format) }) = &self.data
+        else {
+            return Ok(Tuning { strength, encoder: None });
         };
-        let mut best =
-            Trial { strength: base, encoder: None, merit: f32::MIN, lowest_score: f32::MIN };
-        for strength in strengths {
+        let marked = embedder.signal(&self.plan, strength, TRIAL_ID).apply(image, *white);
+        // Leave a margin, because the size is estimated and differs between copies.
+        let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
+        let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
+        let encoder = format.fit(&marked, self.is_lossy.then_some(bytes_max))?;
+        Ok(Tuning { strength, encoder: Some(encoder) })
+    }
+
+    /// Selects the lowest strength whose trial copy passes the checks.
+    fn calibrate(&self, embedder: &Embedder) -> Result<Tuning, ImageError> {
+        let base = self.weakest.strength;
+        let stronger = if self.plan.is_graphic() {
+            let strengths = self.graphic_strengths()[1..].iter();
+            strengths.map(|&graphic| Strength { graphic, ..base }).collect()
+        } else {
+            LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec()
+        };
+        let mut best = self.check_trial_copy(embedder, self.weakest)?;
+        for strength in stronger {
             if best.is_ample() {
                 break;
             }
-            let checks = self.check_trial_copy(embedder, strength)?;
-            let trial = Trial::new(strength, self.encoder(), &checks);
+            let trial = self.check_trial_copy(embedder, self.tune(embedder, strength)?)?;
             if trial.is_ample() || trial.merit > best.merit + MERIT_MARGIN {
                 best = trial;
             }
         }
-        self.strength = best.strength;
-        if let HostData::Raster(raster) = &mut self.data {
-            raster.encoder = best.encoder;
-        }
-        Ok(())
+        Ok(best.tuning)
     }
 
-    /// Checks a trial copy. Also adjusts the lossy encoder, so that the copy of a lossy original is
-    /// at most twice as large.
-    fn check_trial_copy(
-        &mut self,
-        embedder: &Embedder,
-        strength: Strength,
-    ) -> Result<Vec<RobustnessCheck>, ImageError> {
+    fn check_trial_copy(&self, embedder: &Embedder, tuning: Tuning) -> Result<Trial, ImageError> {
         let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPhoto };
-        let checker = Checker { embedder, signal: signal_of(strength), subject };
-        let mut signal = embedder.signal(&self.plan, strength, 0);
-        let file = match &mut self.data {
-            HostData::Jpeg(jpeg) => jpeg.with_changes(|y, row| signal.row(y, row))?,
-            HostData::Raster(Raster { image, white, metadata, encoder }) => {
-                let marked = signal.apply(image, *white);
-                let Some(encoder) = encoder else { return Ok(checker.check(&marked, 0)) };
-                // Leave a margin, because the size is estimated and differs between copies.
-                let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
-                let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
-                let bytes_max = self.is_lossy.then_some(bytes_max);
-                *encoder = encoder.format.fit(&marked, bytes_max)?;
-                encoder.encode(&marked, metadata)?
+        let checker = Checker { embedder, signal: signal_of(tuning.strength), subject };
+        let checks = match &self.data {
+            // A PNG would give the same pixels again.
+            HostData::Raster(Raster { image, white, format: None, .. }) => {
+                let mut signal = embedder.signal(&self.plan, tuning.strength, TRIAL_ID);
+                checker.check(&signal.apply(image, *white), TRIAL_ID)
             }
+            _ => check_file(checker, &self.encode(embedder, tuning, TRIAL_ID)?, TRIAL_ID)?,
         };
-        drop(signal);
-        check_file(checker, &file, 0)
+        Ok(Trial::new(tuning, &checks))
     }
 
-    fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {
+    fn encode_and_check(
+        &self,
+        embedder: &Embedder,
+        tuning: Tuning,
+        id: u64,
+    ) -> Result<CheckedFile, ImageError> {
+        let file = self.encode(embedder, tuning, id)?;
+        let subject = self.page.as_ref().map_or(Subject::Photo, Subject::Page);
+        let checker = Checker { embedder, signal: signal_of(tuning.strength), subject };
+        Ok(CheckedFile { checks: check_file(checker, &file, id)?, file })
+    }
+
+    fn encode(&self, embedder: &Embedder, tuning: Tuning, id: u64) -> Result<Bytes, ImageError> {
         stegcluster_imaging::cancel::checkpoint();
+        let mut signal = embedder.signal(&self.plan, tuning.strength, id);
         match &self.data {
             HostData::Jpeg(jpeg) => Ok(jpeg.with_changes(|y, row| signal.row(y, row))?.into()),
-            HostData::Raster(Raster { image, white, metadata, encoder }) => {
+            HostData::Raster(Raster { image, white, metadata, .. }) => {
                 let marked = signal.apply(image, *white);
-                if let Some(encoder) = encoder {
+                if let Some(encoder) = tuning.encoder {
                     return Ok(encoder.encode(&marked, metadata)?.into());
                 }
                 let chunks = metadata.chunks();
@@ -399,16 +449,10 @@ impl HostImage {
         }
     }
 
-    fn encoder(&self) -> Option<LossyEncoder> {
-        match &self.data {
-            HostData::Jpeg(_) => None,
-            HostData::Raster(raster) => raster.encoder,
-        }
-    }
-
     fn improvement(&self, checks: &[RobustnessCheck]) -> Improvement {
         let is_long = self.width.max(self.height) > 3 * self.width.min(self.height);
-        let is_coarse = self.encoder().is_some() || self.strength.boost > GAIN_MAX / 2.0;
+        let Tuning { strength, encoder } = self.weakest;
+        let is_coarse = encoder.is_some() || strength.boost > GAIN_MAX / 2.0;
         match checks[0].background {
             Some(background) => Improvement::Background(background),
             None if is_long && checks[0].detected => Improvement::Split,
@@ -421,7 +465,7 @@ impl HostImage {
     fn growth(&self, copy: &[u8]) -> Option<WatermarkWarning> {
         let original_bytes = self.file_bytes;
         let copy_bytes = copy.len() as u64;
-        let is_png = matches!(self.data, HostData::Raster(Raster { encoder: None, .. }));
+        let is_png = matches!(self.data, HostData::Raster(Raster { format: None, .. }));
         let stays_lossy = self.is_lossy && !is_png;
         let factor_max = if stays_lossy { LOSSY_GROWTH_MAX } else { LOSSLESS_GROWTH_MAX };
         let warning = WatermarkWarning::Growth { original_bytes, copy_bytes, is_png };
@@ -495,8 +539,7 @@ fn open_raster(
         let shape = Shape { sample_bytes: 1, ..image.shape };
         image = Image { shape, raster: to_8_bit(&image).into_owned() };
     }
-    let encoder = format.map(|format| LossyEncoder { format, quality: INITIAL_QUALITY });
-    Ok(Raster { white: white_level(&image), image, metadata, encoder })
+    Ok(Raster { white: white_level(&image), image, metadata, format })
 }
 
 /// Decodes a copy as a trace would, and checks it.

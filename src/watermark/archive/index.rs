@@ -12,6 +12,7 @@ use std::f32::consts::TAU;
 
 use itertools::{Itertools as _, izip};
 use nalgebra::Complex;
+use stegcluster_imaging::parallel;
 use stegcluster_imaging::simd::vectorised;
 
 use crate::archive::vocabulary::{Code, Signature, WORDS, codes};
@@ -218,9 +219,11 @@ pub(crate) struct InvertedFile {
 impl InvertedFile {
     pub fn new(suspect: &Features) -> Self {
         let mut lists = vec![List::default(); LISTS];
-        for (keypoint, descriptor) in izip!(&suspect.keypoints, &suspect.descriptors) {
+        let quantised =
+            parallel::map(&suspect.descriptors, |it| codes(it, WORDS_PER_KEYPOINT).collect_vec());
+        for (keypoint, codes) in izip!(&suspect.keypoints, quantised) {
             let place = Place::new(keypoint, suspect.size);
-            for code in codes(descriptor, WORDS_PER_KEYPOINT) {
+            for code in codes {
                 let list = &mut lists[list_of(keypoint, code)];
                 list.signatures.push(code.signature);
                 list.places.push(place);

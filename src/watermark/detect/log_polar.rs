@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use stegcluster_fft::{self as fft, Complex32, ComplexToReal, Fft, FftDirection, RealToComplex};
+use stegcluster_imaging::parallel;
 
 use crate::detect::spectrum::{FREQUENCY_MAX, Spectrum, Warp};
 use crate::signal::pattern::{Frequency, Pattern};
@@ -134,8 +135,11 @@ impl LogPolarCorrelator {
         let scale_max = scales[1].min(FREQUENCY_MAX / PATTERN_FREQ_MIN);
         let shifts = shift_of(scales[0])..shift_of(scale_max) + 1;
         let [plain, mirrored] = self.correlate_columns(rows, shifts.clone());
-        let mut peaks = self.peaks(plain, false, shifts.start, count);
-        peaks.extend(self.peaks(mirrored, true, shifts.start, count));
+        let (mut peaks, mirrored_peaks) = parallel::join(
+            || self.peaks(plain, false, shifts.start, count),
+            || self.peaks(mirrored, true, shifts.start, count),
+        );
+        peaks.extend(mirrored_peaks);
         peaks.sort_by(|a, b| b.score.total_cmp(&a.score));
         peaks.into_iter().map(|peak| peak.warp).collect()
     }

@@ -9,6 +9,7 @@ use std::f32::consts::FRAC_1_SQRT_2;
 
 use itertools::iproduct;
 use stegcluster_fft::Complex32;
+use stegcluster_imaging::parallel;
 
 use crate::detect::log_polar::{LogPolarCorrelator, ScoredWarp};
 use crate::detect::spectrum::{Spectrum, Warp};
@@ -141,8 +142,7 @@ impl WarpSearch {
         count: usize,
     ) -> Vec<Warp> {
         let candidates = self.log_polar.candidates(spectrum, scales, count);
-        let mut warps: Vec<ScoredWarp> =
-            candidates.into_iter().map(|warp| self.refine(spectrum, warp)).collect();
+        let mut warps = parallel::map(&candidates, |&warp| self.refine(spectrum, warp));
         warps.sort_by(|a, b| b.score.total_cmp(&a.score));
         warps.into_iter().map(|scored| scored.warp).collect()
     }
@@ -181,7 +181,7 @@ pub(crate) fn best_by_phase(
             aligner.correlate(pattern, &pilots(pattern, spectrum, warp));
         upright.score.max(rotated.score)
     };
-    let scores: Vec<f32> = warps.iter().map(score).collect();
+    let scores = parallel::map(warps, score);
     let is_peak = |&i: &usize| {
         let near = &scores[i.saturating_sub(2)..(i + 3).min(scores.len())];
         near.iter().all(|&score| score <= scores[i])
@@ -202,7 +202,7 @@ pub(crate) fn best_centred(
 ) -> CentredAlignments {
     let errors: Vec<[f32; 2]> = iproduct!(CENTRE_ERRORS, CENTRE_ERRORS).map(Into::into).collect();
     let derotations: Vec<_> = errors.iter().map(|&error| derotation(pattern, error)).collect();
-    let test = |extent: [f32; 2], scales: [f32; 2]| {
+    let test = |&(extent, scales): &([f32; 2], [f32; 2])| {
         let warp = [[scales[0], 0.0], [0.0, scales[1]]];
         let origin = size.map(|length| (phase_origin(length) - length as f64 / 2.0) as f32);
         let centre = [0, 1].map(|axis| extent[axis] / 2.0 + origin[axis] * scales[axis]);
@@ -215,7 +215,7 @@ pub(crate) fn best_centred(
         });
         shifts.max_by(|a, b| a.score.total_cmp(&b.score)).map(|shift| (warp, shift))
     };
-    let mut results = Vec::new();
+    let mut trials = Vec::new();
     // Each step changes the long side by 2 units.
     let long_sides = (0..).map(|i| SIDE as f32 + 2.0 * i as f32);
     for long in long_sides.take_while(|long| (long / SIDE as f32).powi(2) <= ASPECT_RATIO_MAX) {
@@ -224,13 +224,14 @@ pub(crate) fn best_centred(
             let [x, y] = [0, 1].map(|axis| extent[axis] / size[axis] as f32);
             let is_plausible = x.max(y) <= STRETCH_MAX * x.min(y);
             if is_plausible {
-                results.extend(test(extent, [x, y]));
+                trials.push((extent, [x, y]));
             }
             if has_square_pixels {
-                results.extend([x, y].into_iter().filter_map(|scale| test(extent, [scale; 2])));
+                trials.extend([x, y].map(|scale| (extent, [scale; 2])));
             }
         }
     }
+    let mut results: Vec<_> = parallel::map(&trials, test).into_iter().flatten().collect();
     let warps_tested = results.len();
     results.retain(|(_, shift)| shift.score >= CENTRED_SCORE_MIN);
     results.sort_by(|(_, a), (_, b)| b.score.total_cmp(&a.score));

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use itertools::Itertools as _;
+use stegcluster_imaging::parallel;
 use stegcluster_imaging::pdq::DihedralHashes;
 
 use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
@@ -98,7 +99,7 @@ impl<'a> Query<'a> {
 ///
 /// [`Findings::named`] lists the copies from which the suspect was made. The probability that it
 /// lists any other copy is at most 1e-9 for each trace, or 1e-4 if somebody forged that copy's
-/// periodic pattern. The search runs on the calling thread, and can take seconds.
+/// periodic pattern. The search can take seconds.
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
     Ok(Tracer::run(index, query)?.findings())
 }
@@ -254,7 +255,9 @@ impl<'a, I: CopyIndex> Tracer<'a, I> {
             let Some(copy) = first.transpose()? else { continue };
             for layer in &original.layers {
                 stegcluster_imaging::cancel::checkpoint();
-                for to_suspect in register(layer.features(), self.source.features()) {
+                let source = self.source;
+                let (known, seen) = parallel::join(|| layer.features(), || source.features());
+                for to_suspect in register(known, seen) {
                     let to_suspect = layer.to_pixels.then(&to_suspect);
                     self.scorer.score(Proposal::new(
                         copy.clone(),

@@ -206,21 +206,23 @@ fn cell_means(suspect: &Rectified, factor: f64, [width, height]: [usize; 2]) -> 
 
 /// Replaces thin, bright strokes with their surroundings, by a morphological opening (Serra, 1982).
 fn without_strokes(luma: Plane) -> Plane {
-    let extreme = |plane: Plane, pick: fn(f32, f32) -> f32| {
-        let along_rows = |plane: Plane| {
-            let mut result = plane.clone();
-            for (y, shift) in iproduct!(0..plane.height, 1..=STROKE_RADIUS.min(plane.width)) {
-                let from = plane.row(y);
-                let to = result.row_mut(y);
-                to[shift..].iter_mut().zip(from).for_each(|(to, &from)| *to = pick(*to, from));
-                to.iter_mut().zip(&from[shift..]).for_each(|(to, &from)| *to = pick(*to, from));
-            }
-            result.transposed()
-        };
-        along_rows(along_rows(plane))
-    };
     let opened = extreme(extreme(luma.clone(), f32::min), f32::max);
     luma.zip(&opened, |level, opened| if level - opened > STROKE_LEVELS { opened } else { level })
+}
+
+/// Reduces the square of [`STROKE_RADIUS`] around each value with `pick`.
+fn extreme(plane: Plane, pick: impl Fn(f32, f32) -> f32) -> Plane {
+    let along_rows = |plane: Plane| {
+        let mut result = plane.clone();
+        for (y, shift) in iproduct!(0..plane.height, 1..=STROKE_RADIUS.min(plane.width)) {
+            let from = plane.row(y);
+            let to = result.row_mut(y);
+            to[shift..].iter_mut().zip(from).for_each(|(to, &from)| *to = pick(*to, from));
+            to.iter_mut().zip(&from[shift..]).for_each(|(to, &from)| *to = pick(*to, from));
+        }
+        result.transposed()
+    };
+    along_rows(along_rows(plane))
 }
 
 impl Comparison {

@@ -13,6 +13,7 @@ use std::array::from_fn;
 
 use itertools::{Itertools, izip};
 use nalgebra::{Matrix2, Matrix3, SMatrix, SVector, Vector2};
+use stegcluster_imaging::parallel;
 use stegcluster_imaging::simd::vectorised;
 
 use crate::vision::homography::{Homography, Point, rectangle};
@@ -120,7 +121,8 @@ struct DescriptorBlock([[f32; LANES]; DESCRIPTOR_LEN]);
 ///
 /// There are at most four. They are coarse, and the caller must verify them by content.
 pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homography> {
-    let matches = [false, true].map(|is_dark| find_matches(original, suspect, is_dark)).concat();
+    let matches =
+        parallel::map(&[false, true], |&is_dark| find_matches(original, suspect, is_dark)).concat();
     let side = (original.size[0] * original.size[1]).sqrt();
     let mut fits: Vec<Registration> = Vec::new();
     let mut attempts = 0;
@@ -198,10 +200,10 @@ fn similarities(
 
 /// Returns all matches. Those that are distinct and agree with their neighbours come first.
 fn seeds(matches: &[Vec<Match>]) -> Vec<Match> {
-    let places =
-        matches.iter().map(|own| (own[0].from.position, scale(&own[0].from))).collect_vec();
-    let mut seeds = Vec::new();
-    for (own, &(centre, size)) in matches.iter().zip(&places) {
+    let place = |own: &Vec<Match>| (own[0].from.position, scale(&own[0].from));
+    let places = matches.iter().map(place).collect_vec();
+    let priorities = parallel::map(matches, |own| {
+        let (centre, size) = place(own);
         // A much finer keypoint may be lost in the suspect. One at the same place proves nothing.
         let others = places.iter().zip(0_u32..).filter_map(|(&(position, other_size), i)| {
             let distance = offset(centre, position).norm_squared();
@@ -209,7 +211,7 @@ fn seeds(matches: &[Vec<Match>]) -> Vec<Match> {
             is_useful.then_some(((distance as f32).to_bits(), i))
         });
         let neighbours = others.k_smallest_relaxed(NEIGHBOURS).map(|(_, i)| i).collect_vec();
-        for seed in own {
+        let priority = |seed: &Match| {
             let linear = seed.linear();
             let agrees = |other: &&Match| {
                 let predicted = linear * offset(centre, other.from.position);
@@ -221,10 +223,11 @@ fn seeds(matches: &[Vec<Match>]) -> Vec<Match> {
             let support =
                 neighbours.iter().filter_map(|&i| matches[i as usize].iter().find(agrees));
             let support: f64 = support.map(Match::weight).sum();
-            let priority = support + 3.0 * seed.weight();
-            seeds.push((priority, seed));
-        }
-    }
+            support + 3.0 * seed.weight()
+        };
+        own.iter().map(priority).collect_vec()
+    });
+    let mut seeds = priorities.into_iter().flatten().zip(matches.iter().flatten()).collect_vec();
     seeds.sort_by(|(a, _), (b, _)| b.total_cmp(a));
     seeds.into_iter().map(|(_, seed)| *seed).collect()
 }

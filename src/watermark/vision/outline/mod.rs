@@ -19,6 +19,7 @@ use std::f64::consts::LN_2;
 use std::ops::Range;
 
 use itertools::Itertools;
+use stegcluster_imaging::parallel;
 
 use self::lines::{Boundary, Facing, Line, MARGIN_PX};
 use crate::vision::homography::{
@@ -136,7 +137,8 @@ impl<'a> Edges<'a> {
             return None;
         }
         let plane = Plane::from_image(&image, factor).blurred(BLUR_SIGMA_PX);
-        let boundaries = [lines::find(&plane), lines::find(&plane.transposed())];
+        let boundaries =
+            parallel::join(|| lines::find(&plane), || lines::find(&plane.transposed())).into();
         let speckled = speckle::find(&image, factor).into_iter().filter_map(|region| {
             let corners = region.corners;
             let is_large = signed_area(&corners) >= AREA_PX_MIN

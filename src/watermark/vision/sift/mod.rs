@@ -15,6 +15,7 @@ use itertools::{Itertools, izip};
 use nalgebra::{Matrix2, Vector2};
 
 pub(crate) use self::descriptor::{DESCRIPTOR_LEN, Descriptor};
+use stegcluster_imaging::parallel;
 use stegcluster_imaging::simd::vectorised;
 
 use self::descriptor::{describe, orientations};
@@ -153,8 +154,10 @@ impl Features {
                 orientations(plane, blob.position, scale)
                     .map(move |angle| (blob, [scale * angle.cos(), scale * angle.sin()]))
             });
-            for (blob, axis) in oriented.take(limit) {
-                self.descriptors.push(describe(plane, blob.position, axis));
+            let oriented = oriented.take(limit).collect_vec();
+            let descriptor = |&(blob, axis): &(&Blob, _)| describe(plane, blob.position, axis);
+            self.descriptors.extend(parallel::map(&oriented, descriptor));
+            for (blob, axis) in oriented {
                 self.keypoints.push(Keypoint {
                     position: from_fn(|i| f64::from(blob.position[i]) * factors[i]),
                     axis: from_fn(|i| f64::from(axis[i]) * factors[1 - i]),

@@ -23,6 +23,8 @@ mod bootstrap;
 #[cfg(target_os = "linux")]
 mod commands;
 #[cfg(target_os = "linux")]
+mod cores;
+#[cfg(target_os = "linux")]
 mod corrupt_data;
 #[cfg(target_os = "linux")]
 mod decoder_processes;

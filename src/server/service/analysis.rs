@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use stegcluster_api::record::Parent;
 use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_imaging::parallel;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{Original, Reference, SuspectImage};
 
@@ -24,6 +25,13 @@ pub(super) struct Analysis {
     pub ancestry: Ancestry,
     /// `Ok(None)` if the node needs none.
     pub reference: Result<Option<Reference>, ReferenceError>,
+}
+
+/// What an analysis needs of an image.
+pub(super) struct ReducedImage {
+    /// `None` if no reference is made.
+    original: Option<Original>,
+    suspect: SuspectImage,
 }
 
 /// What must be found out about the upload with the digest `sha256`.
@@ -60,29 +68,30 @@ impl AnalysisJob {
 
     /// Decodes `file`, and analyses it.
     pub fn run_on_file(&self, file: ImageFile<'_>) -> Result<Analysis> {
-        if !self.makes_reference() {
-            let suspect = SuspectImage::without_colours(file)?;
-            return self.run(None, || suspect);
-        }
-        let (original, suspect) = Original::with_suspect(file, self.sha256)?;
-        self.run(Some(original), || suspect)
+        let image = if self.makes_reference() {
+            let (original, suspect) = Original::with_suspect(file, self.sha256)?;
+            ReducedImage { original: Some(original), suspect }
+        } else {
+            ReducedImage { original: None, suspect: SuspectImage::without_colours(file)? }
+        };
+        self.run(image)
     }
 
-    /// Analyses a decoded, upright image.
-    pub fn run_on_image(&self, image: &Image) -> Result<Analysis> {
-        let original = self.makes_reference().then(|| Original::from_image(image, self.sha256));
-        self.run(original, || SuspectImage::from_image(image))
+    /// Returns what [`Self::run`] needs of a decoded, upright image.
+    pub fn reduce(&self, image: &Image) -> ReducedImage {
+        let (original, suspect) = parallel::join(
+            || self.makes_reference().then(|| Original::from_image(image, self.sha256)),
+            || SuspectImage::from_image(image),
+        );
+        ReducedImage { original, suspect }
     }
 
-    fn run(
-        &self,
-        original: Option<Original>,
-        suspect: impl FnOnce() -> SuspectImage,
-    ) -> Result<Analysis> {
+    /// Makes the reference, and searches for earlier watermarks.
+    pub fn run(&self, ReducedImage { original, suspect }: ReducedImage) -> Result<Analysis> {
         let reference = original.map(|original| Reference::new(&original));
         let parents = match &self.recorded_parents {
             Some(parents) => parents.clone(),
-            None => self.index.parents_in(&suspect(), self.sha256)?,
+            None => self.index.parents_in(&suspect, self.sha256)?,
         };
         Ok(self.result(Ancestry::Known(parents), reference))
     }

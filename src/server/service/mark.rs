@@ -15,11 +15,13 @@ use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_imaging::cache::CoverCache;
+use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
+use stegcluster_imaging::{ImageError, parallel};
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
-use stegcluster_watermark::{CopyOptions, Embedder, HostImage, MarkedCopy, WatermarkError};
+use stegcluster_watermark::{CopyOptions, HostImage, MarkedCopy, WatermarkError};
 
 use super::analysis::{Analysis, AnalysisJob, Ancestry};
 use super::codecs::WatermarkCodec;
@@ -78,6 +80,12 @@ struct WatermarkOutput {
     mark: Watermark,
     pdq: Option<PdqHash>,
     memory: Reservation,
+}
+
+/// A copy, and the prepared image from which it was made.
+struct MadeCopy {
+    copy: MarkedCopy,
+    host: Arc<HostImage>,
 }
 
 /// What a codec thread needs to make one copy.
@@ -177,42 +185,45 @@ impl Service {
         if let Some(analysis) = job.without_image() {
             return Ok((analysis, self.make_copy(input, &key).await?));
         }
-        // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients.
-        let can_share_decoding =
-            !input.upload.file.info().is_jpeg && !self.is_host_cached(input, &key);
-        if can_share_decoding {
-            match self.decode_once(input, &key, job.clone()).await {
-                // Two separate jobs need less memory.
-                Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {}
-                result => return result,
-            }
+        match self.analyse_beside_copy(input, &key, job.clone()).await {
+            // Two separate jobs need less memory.
+            Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {}
+            result => return result,
         }
         let analysis = self.analyse(&input.upload, job).await?;
         Ok((analysis, self.make_copy(input, &key).await?))
     }
 
-    /// Does [`Self::analyse`] and [`Self::make_copy`] in one job, which decodes the upload only
-    /// once.
-    async fn decode_once(
+    /// Does [`Self::analyse`] and [`Self::make_copy`] at once, in one job.
+    async fn analyse_beside_copy(
         &self,
         input: &WatermarkInput,
         key: &WatermarkKey,
         analysis_job: AnalysisJob,
     ) -> Result<(Analysis, WatermarkOutput)> {
-        let info = input.upload.file.info();
         let copy_cost = input.cost();
-        // The decoded image stays in memory during the analysis.
-        let cost = copy_cost.max(info.raster_bytes + cost::trace(info, &[]));
+        let cost = copy_cost + cost::trace(input.upload.file.info(), &[]);
         let upload = Arc::clone(&input.upload);
-        let options = input.copy_options();
         let copy_job = self.copy_job(input, key);
         let job = move |mut memory: Reservation| {
-            let decoded = upload.file.decode_upright()?;
-            let analysis = analysis_job.run_on_image(decoded.image())?;
-            let source = decoded.open()?;
-            memory.shrink(copy_cost);
-            let load = |embedder: &Embedder| HostImage::from_file(source, options, embedder);
-            Ok((analysis, copy_job.run(load, memory)?))
+            // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients. Any
+            // other image is decoded only once.
+            let (reduced, source) = if upload.file.info().is_jpeg {
+                (None, upload.file.open()?)
+            } else {
+                let decoded = upload.file.decode_upright()?;
+                (Some(analysis_job.reduce(decoded.image())), decoded.open()?)
+            };
+            let analyse = || {
+                let analysis = match reduced {
+                    Some(reduced) => analysis_job.run(reduced),
+                    None => analysis_job.run_on_file(upload.file.open()?),
+                };
+                memory.shrink(copy_cost);
+                analysis
+            };
+            let (analysis, made) = parallel::join(analyse, || copy_job.run(|| Ok(source)));
+            Ok((analysis?, copy_job.into_output(made?, memory)))
         };
         let result = self.run_job(cost, job).await;
         self.update_cache_metrics();
@@ -301,17 +312,14 @@ impl Service {
         key: &WatermarkKey,
     ) -> Result<WatermarkOutput> {
         let upload = Arc::clone(&input.upload);
-        let options = input.copy_options();
-        let load =
-            move |embedder: &Embedder| HostImage::from_file(upload.file.open()?, options, embedder);
         let copy_job = self.copy_job(input, key);
-        let output = self.run_job(input.cost(), move |memory| copy_job.run(load, memory)).await;
+        let job = move |memory| -> Result<WatermarkOutput> {
+            let made = copy_job.run(|| upload.file.open())?;
+            Ok(copy_job.into_output(made, memory))
+        };
+        let output = self.run_job(input.cost(), job).await;
         self.update_cache_metrics();
-        Ok(output??)
-    }
-
-    fn is_host_cached(&self, input: &WatermarkInput, key: &WatermarkKey) -> bool {
-        self.deps().covers.peek::<HostImage>(input.cache_key(key)).is_some()
+        output?
     }
 
     fn copy_job(&self, input: &WatermarkInput, key: &WatermarkKey) -> CopyJob {
@@ -325,17 +333,40 @@ impl Service {
 }
 
 impl CopyJob {
-    /// Makes the copy. Calls `load` if the prepared image is not in the cache.
-    fn run(
-        self,
-        load: impl FnOnce(&Embedder) -> Result<HostImage, WatermarkError>,
-        memory: Reservation,
-    ) -> Result<WatermarkOutput, WatermarkError> {
+    /// Makes the copy. Calls `open` if the prepared image is not in the cache.
+    fn run<'a>(
+        &self,
+        open: impl FnOnce() -> Result<ImageFile<'a>, ImageError>,
+    ) -> Result<MadeCopy, WatermarkError> {
         let Self { input, key, codec, covers } = self;
-        let embedder = codec.embedder(&key);
-        let host = covers.get_or_load(input.cache_key(&key), || load(embedder))?;
-        let copy = host.embed(embedder, input.mark_id.0)?;
-        Ok(input.into_output(&host, &key, copy, memory))
+        let embedder = codec.embedder(key);
+        let load = || HostImage::from_file(open()?, input.copy_options(), embedder);
+        let host = covers.get_or_load(input.cache_key(key), load)?;
+        Ok(MadeCopy { copy: host.embed(embedder, input.mark_id.0)?, host })
+    }
+
+    /// Describes the copy for its record, and releases the memory that the response does not need.
+    fn into_output(self, made: MadeCopy, mut memory: Reservation) -> WatermarkOutput {
+        let Self { input, key, .. } = self;
+        let MadeCopy { copy, host } = made;
+        memory.shrink(cost::response(copy.file.len() as u64, input.response_form));
+        let mark = Watermark {
+            id: input.mark_id,
+            recipient: Some(input.recipient),
+            title: input.title,
+            key: key.id(),
+            width: host.width,
+            height: host.height,
+            signal: Some(host.signal()),
+            options: Some(input.options),
+            // `Service::mark` fills in these two.
+            pixel_digest: None,
+            parents: Vec::new(),
+            thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
+            commitments: Some(Commitments::generate(clock::uuid_v4)),
+        };
+        let sha256 = Digest::sha256(&copy.file);
+        WatermarkOutput { sha256, copy, mark, pdq: host.pdq, memory }
     }
 }
 
@@ -361,34 +392,6 @@ impl WatermarkInput {
     /// Estimates the memory for the copy and its response.
     fn cost(&self) -> u64 {
         cost::mark(self.upload.file.info(), self.copy_options().keeps_jpeg())
-    }
-
-    /// Describes `copy` for its record, and releases the memory that the response does not need.
-    fn into_output(
-        self,
-        host: &HostImage,
-        key: &WatermarkKey,
-        copy: MarkedCopy,
-        mut memory: Reservation,
-    ) -> WatermarkOutput {
-        memory.shrink(cost::response(copy.file.len() as u64, self.response_form));
-        let mark = Watermark {
-            id: self.mark_id,
-            recipient: Some(self.recipient),
-            title: self.title,
-            key: key.id(),
-            width: host.width,
-            height: host.height,
-            signal: Some(host.signal()),
-            options: Some(self.options),
-            // `Service::mark` fills in these two.
-            pixel_digest: None,
-            parents: Vec::new(),
-            thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
-            commitments: Some(Commitments::generate(clock::uuid_v4)),
-        };
-        let sha256 = Digest::sha256(&copy.file);
-        WatermarkOutput { sha256, copy, mark, pdq: host.pdq, memory }
     }
 }
 

@@ -490,22 +490,6 @@ mod files {
     }
 
     #[test]
-    fn lossy_copy_does_not_depend_on_the_copies_before_it() {
-        let image = ImageFile::open(PHOTO).unwrap().decode().unwrap();
-        let embedder = Embedder::new(&key());
-        // The first file passes clearly. The others need a trial copy, and the last a higher gain.
-        for quality in [95, 50, 5] {
-            let encoder = LossyEncoder { format: LossyFormat::WebP, quality };
-            let file = encoder.encode(&image, &Default::default()).unwrap();
-            let open = || HostImage::open(&file, CopyOptions::default(), &embedder).unwrap();
-            let first = open().embed(&embedder, ID).unwrap();
-            let host = open();
-            host.embed(&embedder, !ID).unwrap();
-            assert!(host.embed(&embedder, ID).unwrap().file == first.file, "quality {quality}");
-        }
-    }
-
-    #[test]
     fn grey_image_with_a_profile_is_never_saved_as_webp() {
         let mut file = Vec::new();
         let mut encoder = image::codecs::png::PngEncoder::new(&mut file);

@@ -602,3 +602,30 @@ fn quantisation_gain(jpeg: &Jpeg, mut signal: WatermarkSignal<'_>) -> f32 {
     }
     high
 }
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_fixtures::images::PHOTO;
+
+    use super::*;
+    use crate::signal::key::Key;
+
+    #[test]
+    fn lossy_copy_has_the_tuning_of_the_trial_whichever_copy_comes_first() {
+        let image = ImageFile::open(PHOTO).unwrap().decode().unwrap();
+        let embedder = Embedder::new(&Key::new([7; 32]));
+        let (first_id, second_id) = (0x9e37_79b9_7f4a_7c15, 0x2545_f491_4f6c_dd1d);
+        for (quality, needs_boost) in [(95, false), (15, true)] {
+            let encoder = LossyEncoder { format: LossyFormat::WebP, quality };
+            let file = encoder.encode(&image, &ImageMetadata::default()).unwrap();
+            let open = || HostImage::open(&file, CopyOptions::default(), &embedder).unwrap();
+            let host = open();
+            let tuning = host.calibrate(&embedder).unwrap();
+            assert_eq!(tuning != host.weakest, needs_boost, "quality {quality}");
+            let expected = host.encode(&embedder, tuning, second_id).unwrap();
+            assert!(open().embed(&embedder, second_id).unwrap().file == expected);
+            host.embed(&embedder, first_id).unwrap();
+            assert!(host.embed(&embedder, second_id).unwrap().file == expected);
+        }
+    }
+}

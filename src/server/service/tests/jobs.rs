@@ -32,11 +32,11 @@ enum Limit {
 const JOBS: [(&str, Limit); 17] = [
     ("add_reference", Limit::Checkpoint(reference)),
     ("analyse", Limit::Checkpoint(trace)),
+    ("analyse_beside_copy", Limit::Checkpoint(mark)),
     ("capacity", Limit::Checkpoint(capacity)),
     ("compare", Limit::BoundedInput(header)),
     ("compare", Limit::Checkpoint(compare)),
     ("dataset", Limit::BoundedInput(dataset)),
-    ("decode_once", Limit::Checkpoint(mark)),
     ("default_cover", Limit::Checkpoint(enlarge)),
     ("extract", Limit::Checkpoint(extract)),
     ("make_copy", Limit::Checkpoint(mark)),

@@ -12,7 +12,7 @@ use stegcluster_types::Method;
 const MIB: u64 = 1 << 20;
 /// Argon2's memory for an ordinary passphrase.
 const KEY_BYTES: u64 = 20 * MIB;
-/// Argon2's memory for a robust secret. Embedding it works on a reduced image, which takes less.
+/// Argon2's memory for a robust secret. Once the key is known, the writer's planes take less.
 const ROBUST_BYTES: u64 = stegcluster_stego::limits::ROBUST_KEY_BYTES;
 /// The key and the reduced images of the search for a robust secret.
 const ROBUST_SEARCH_BYTES: u64 = 46 * MIB;
@@ -92,7 +92,9 @@ pub fn robust(cover: &ImageInfo) -> u64 {
     } else {
         bytes_per_pixel::ROBUST
     };
-    with_image(cover, per_pixel) + ROBUST_BYTES
+    // While the robust key is derived, the cover is first searched for an ordinary secret, and then
+    // reduced. For a small cover, that other key is the larger part.
+    with_image(cover, per_pixel).max(with_image(cover, 1) + KEY_BYTES) + ROBUST_BYTES
 }
 
 pub fn capacity(cover: &ImageInfo) -> u64 {

@@ -28,7 +28,7 @@ pub(super) struct Analysis {
 }
 
 /// What an analysis needs of an image.
-pub(super) struct ReducedImage {
+pub(super) struct AnalysisInput {
     /// `None` if no reference is made.
     original: Option<Original>,
     suspect: SuspectImage,
@@ -68,26 +68,26 @@ impl AnalysisJob {
 
     /// Decodes `file`, and analyses it.
     pub fn run_on_file(&self, file: ImageFile<'_>) -> Result<Analysis> {
-        let image = if self.makes_reference() {
+        let input = if self.makes_reference() {
             let (original, suspect) = Original::with_suspect(file, self.sha256)?;
-            ReducedImage { original: Some(original), suspect }
+            AnalysisInput { original: Some(original), suspect }
         } else {
-            ReducedImage { original: None, suspect: SuspectImage::without_colours(file)? }
+            AnalysisInput { original: None, suspect: SuspectImage::without_colours(file)? }
         };
-        self.run(image)
+        self.run(input)
     }
 
     /// Returns what [`Self::run`] needs of a decoded, upright image.
-    pub fn reduce(&self, image: &Image) -> ReducedImage {
+    pub fn prepare(&self, image: &Image) -> AnalysisInput {
         let (original, suspect) = parallel::join(
             || self.makes_reference().then(|| Original::from_image(image, self.sha256)),
             || SuspectImage::from_image(image),
         );
-        ReducedImage { original, suspect }
+        AnalysisInput { original, suspect }
     }
 
     /// Makes the reference, and searches for earlier watermarks.
-    pub fn run(&self, ReducedImage { original, suspect }: ReducedImage) -> Result<Analysis> {
+    pub fn run(&self, AnalysisInput { original, suspect }: AnalysisInput) -> Result<Analysis> {
         let reference = original.map(|original| Reference::new(&original));
         let parents = match &self.recorded_parents {
             Some(parents) => parents.clone(),

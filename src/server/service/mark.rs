@@ -185,7 +185,7 @@ impl Service {
         if let Some(analysis) = job.without_image() {
             return Ok((analysis, self.make_copy(input, &key).await?));
         }
-        match self.analyse_beside_copy(input, &key, job.clone()).await {
+        match self.analyse_and_copy_in_one_job(input, &key, job.clone()).await {
             // Two separate jobs need less memory.
             Err(ServiceError::Scheduler(SchedulerError::TooLarge { .. })) => {}
             result => return result,
@@ -194,35 +194,46 @@ impl Service {
         Ok((analysis, self.make_copy(input, &key).await?))
     }
 
-    /// Does [`Self::analyse`] and [`Self::make_copy`] at once, in one job.
-    async fn analyse_beside_copy(
+    /// Does [`Self::analyse`] and [`Self::make_copy`] in one job. It runs both at once if that
+    /// leaves half of the node's memory to other jobs.
+    async fn analyse_and_copy_in_one_job(
         &self,
         input: &WatermarkInput,
         key: &WatermarkKey,
         analysis_job: AnalysisJob,
     ) -> Result<(Analysis, WatermarkOutput)> {
         let copy_cost = input.cost();
-        let cost = copy_cost + cost::trace(input.upload.file.info(), &[]);
+        let info = input.upload.file.info();
+        let analysis_cost = cost::trace(info, &[]);
+        let is_parallel = copy_cost + analysis_cost <= self.deps().scheduler.jobs.bytes() / 2;
+        let cost = if is_parallel {
+            copy_cost + analysis_cost
+        } else {
+            // The decoded image stays in memory during the analysis.
+            copy_cost.max(info.raster_bytes + analysis_cost)
+        };
         let upload = Arc::clone(&input.upload);
         let copy_job = self.copy_job(input, key);
         let job = move |mut memory: Reservation| {
             // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients. Any
             // other image is decoded only once.
-            let (reduced, source) = if upload.file.info().is_jpeg {
+            let (prepared, source) = if upload.file.info().is_jpeg {
                 (None, upload.file.open()?)
             } else {
                 let decoded = upload.file.decode_upright()?;
-                (Some(analysis_job.reduce(decoded.image())), decoded.open()?)
+                (Some(analysis_job.prepare(decoded.image())), decoded.open()?)
             };
             let analyse = || {
-                let analysis = match reduced {
-                    Some(reduced) => analysis_job.run(reduced),
+                let analysis = match prepared {
+                    Some(prepared) => analysis_job.run(prepared),
                     None => analysis_job.run_on_file(upload.file.open()?),
                 };
                 memory.shrink(copy_cost);
                 analysis
             };
-            let (analysis, made) = parallel::join(analyse, || copy_job.run(|| Ok(source)));
+            let copy = || copy_job.run(|| Ok(source));
+            let (analysis, made) =
+                if is_parallel { parallel::join(analyse, copy) } else { (analyse(), copy()) };
             Ok((analysis?, copy_job.into_output(made?, memory)))
         };
         let result = self.run_job(cost, job).await;

@@ -32,7 +32,7 @@ enum Limit {
 const JOBS: [(&str, Limit); 17] = [
     ("add_reference", Limit::Checkpoint(reference)),
     ("analyse", Limit::Checkpoint(trace)),
-    ("analyse_beside_copy", Limit::Checkpoint(mark)),
+    ("analyse_and_copy_in_one_job", Limit::Checkpoint(mark)),
     ("capacity", Limit::Checkpoint(capacity)),
     ("compare", Limit::BoundedInput(header)),
     ("compare", Limit::Checkpoint(compare)),

@@ -8,6 +8,8 @@ use super::ImageError;
 use super::decode::{Image, Shape};
 use super::metadata::ImageMetadata;
 
+/// The qualities that [`LossyFormat::fit`] chooses from.
+const QUALITIES: [u8; 15] = [92, 90, 88, 86, 84, 82, 80, 77, 74, 70, 66, 62, 58, 54, 50];
 /// The size of a larger image is estimated from about this many pixels.
 const SAMPLE_PIXELS: u64 = 1 << 20;
 /// The sample consists of bands of this height, which is a multiple of both formats' block size.
@@ -41,12 +43,15 @@ impl LossyFormat {
         }
     }
 
+    /// Returns the encoder with the highest useful quality.
+    pub fn finest(self) -> LossyEncoder {
+        LossyEncoder { format: self, quality: QUALITIES[0] }
+    }
+
     /// Returns the encoder with the highest useful quality whose file has at most about
     /// `bytes_max`. If there is none, returns the lowest acceptable quality.
-    pub fn fit(self, image: &Image, bytes_max: Option<u64>) -> Result<LossyEncoder, ImageError> {
-        const QUALITIES: [u8; 15] = [92, 90, 88, 86, 84, 82, 80, 77, 74, 70, 66, 62, 58, 54, 50];
+    pub fn fit(self, image: &Image, bytes_max: u64) -> Result<LossyEncoder, ImageError> {
         let encoder = |quality| LossyEncoder { format: self, quality };
-        let Some(bytes_max) = bytes_max else { return Ok(encoder(QUALITIES[0])) };
         let sample = sample(image);
         let bytes_max = bytes_max * sample.shape.pixels() / image.shape.pixels();
         let mut first = 0;

@@ -2,7 +2,7 @@
 //!
 //! In a JPEG only the luma's DCT coefficients change. Any other image is decoded and encoded again.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use ::png::Filter;
 use bytes::Bytes;
@@ -126,6 +126,8 @@ pub struct HostImage {
     weakest: Tuning,
     /// The tuning of all copies. For a photo that is encoded with loss, the first copy sets it.
     tuning: OnceLock<Tuning>,
+    /// Is held while `tuning` is chosen, so that only one thread makes trial copies.
+    calibration: Mutex<()>,
     /// The luma of a page of text, for the checks with the original. `None` for any other image.
     page: Option<Layer>,
     /// The warnings that apply to all copies.
@@ -212,7 +214,7 @@ pub struct MarkedCopy {
 }
 
 impl HostImage {
-    /// Decodes an image file, filters its metadata, and calibrates the embedding strength.
+    /// Decodes an image file, filters its metadata, and prepares the watermark.
     ///
     /// # Errors
     /// The image cannot be decoded, is too small, or does not suit the requested format.
@@ -259,6 +261,7 @@ impl HostImage {
             plan,
             weakest: Tuning::default(),
             tuning: OnceLock::new(),
+            calibration: Mutex::new(()),
             page,
             warnings,
             ample_checks: OnceLock::new(),
@@ -328,15 +331,24 @@ impl HostImage {
         Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
     }
 
-    /// Makes the first copy of a photo that is encoded with loss. Most such copies pass so clearly
-    /// that a trial copy would only double the time.
+    /// Makes the first copy of a photo that is encoded with loss. Most such copies reach
+    /// [`CERTAIN_SCORE`], so that a trial copy would give the same tuning and only double the time.
     fn embed_and_calibrate(&self, embedder: &Embedder, id: u64) -> Result<CheckedFile, ImageError> {
-        let weakest = self.encode_and_check(embedder, self.weakest, id)?;
-        let is_certain = lowest_score(&weakest.checks) >= CERTAIN_SCORE;
-        let tuning = if is_certain { self.weakest } else { self.calibrate(embedder)? };
-        let tuning = *self.tuning.get_or_init(|| tuning);
+        let first_copy = self.encode_and_check(embedder, self.weakest, id)?;
+        // The copies of a transparent image may differ in which backgrounds are checked.
+        let is_opaque = first_copy.checks[0].background.is_none();
+        let is_certain = is_opaque && lowest_score(&first_copy.checks) >= CERTAIN_SCORE;
+        // A cancelled job poisons the lock, but leaves nothing half done.
+        let calibrating = self.calibration.lock().unwrap_or_else(PoisonError::into_inner);
+        let tuning = match self.tuning.get() {
+            Some(&tuning) => tuning,
+            None if is_certain => self.weakest,
+            None => self.calibrate(embedder)?,
+        };
+        self.tuning.get_or_init(|| tuning);
+        drop(calibrating);
         if tuning == self.weakest {
-            Ok(weakest)
+            Ok(first_copy)
         } else {
             self.encode_and_check(embedder, tuning, id)
         }
@@ -373,12 +385,14 @@ impl HostImage {
         else {
             return Ok(Tuning { strength, encoder: None });
         };
+        if !self.is_lossy {
+            return Ok(Tuning { strength, encoder: Some(format.finest()) });
+        }
         let marked = embedder.signal(&self.plan, strength, TRIAL_ID).apply(image, *white);
         // Leave a margin, because the size is estimated and differs between copies.
         let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
         let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
-        let encoder = format.fit(&marked, self.is_lossy.then_some(bytes_max))?;
-        Ok(Tuning { strength, encoder: Some(encoder) })
+        Ok(Tuning { strength, encoder: Some(format.fit(&marked, bytes_max)?) })
     }
 
     /// Selects the lowest strength whose trial copy passes the checks.

@@ -1,4 +1,4 @@
-//! Lets one job use a second core. Begin with [`join`].
+//! Lets one job use a second core, or more if calls are nested. Begin with [`join`].
 //!
 //! Results never depend on the number of cores: the work is always divided in the same way, and
 //! with one core its parts run in turn.
@@ -14,7 +14,8 @@ use std::thread;
 
 use crate::cancel;
 
-/// [`split_rows`] keeps fewer values on one thread, which is then as fast.
+/// [`split_rows`] uses one thread below this many values. They take about a millisecond to decode,
+/// and waking another core can take as long.
 const SPLIT_VALUES_MIN: usize = 1 << 20;
 
 static HAS_SECOND_CORE: LazyLock<bool> =
@@ -36,6 +37,9 @@ pub fn join<A: Send, B>(first: impl FnOnce() -> A + Send, second: impl FnOnce() 
 /// Returns the result of `work` for each of the `items`, in their order.
 pub fn map<T: Sync, U: Send>(items: &[T], work: impl Fn(&T) -> U + Sync) -> Vec<U> {
     let map_part = |part: &[T]| part.iter().map(&work).collect::<Vec<U>>();
+    if items.len() < 2 {
+        return map_part(items);
+    }
     let (front, back) = items.split_at(items.len() / 2);
     let (mut results, rest) = join(|| map_part(front), || map_part(back));
     results.extend(rest);

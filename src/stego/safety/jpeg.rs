@@ -46,7 +46,7 @@ pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
     if is_double_compressed(blocks) {
         return Err(NoSafeSize::DoubleCompression);
     }
-    // Counting whole blocks in 16 bits vectorises.
+    // The compiler vectorises a 16-bit count over the whole block.
     let count_nonzero = |block: &[i16; 64]| {
         let all = block.iter().fold(0_u16, |count, &value| count.wrapping_add((value != 0).into()));
         usize::from(all) - usize::from(block[0] != 0)

@@ -11,6 +11,7 @@ from timing import Timing, require, timed, timed_call
 # The quality of each lossy encoder.
 QUALITY = "90"
 STEGHIDE_SECRET_BYTES = 2000
+LIST_RECIPIENTS = 10
 
 
 def scratch(image: pathlib.Path, extension: str) -> pathlib.Path:
@@ -37,6 +38,10 @@ def recode_jpeg(image: pathlib.Path) -> Timing:
     pixels = scratch(image, "ppm")
     timed("djpeg", "-outfile", pixels, image)
     return decode_jpeg(image) + encode_jpeg(pixels)
+
+
+def recode_jpeg_for_list(image: pathlib.Path) -> Timing:
+    return sum((recode_jpeg(image) for _ in range(LIST_RECIPIENTS)), Timing())
 
 
 def recode_heic(image: pathlib.Path) -> Timing:
@@ -88,6 +93,7 @@ def steghide_extract(cover: pathlib.Path) -> Timing:
 DECODE_JPEG = Baseline("decode JPEG", decode_jpeg)
 DECODE_PNG = Baseline("decode PNG", decode_png)
 JPEG_TO_JPEG = Baseline("JPEG to JPEG", recode_jpeg)
+JPEG_TO_JPEGS = Baseline(f"JPEG to JPEG, {LIST_RECIPIENTS} times", recode_jpeg_for_list)
 HEIC_TO_JPEG = Baseline("HEIC to JPEG", recode_heic)
 AVIF_TO_WEBP = Baseline("AVIF to WebP", recode_avif)
 WEBP_TO_WEBP = Baseline("WebP to WebP", recode_webp)

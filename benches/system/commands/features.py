@@ -101,6 +101,17 @@ class Session:
         timing, _ = self.mark(original, "Tom Weber", "JPEG")
         return Sample(timing, original)
 
+    def copies_for_list(self) -> Sample:
+        self.marked_copy()
+        original = self.photo.file("jpg")
+        names = [f"Reader {number}" for number in range(baselines.LIST_RECIPIENTS)]
+        recipients = self.workspace.write("csv", "\n".join(["name", *names]).encode())
+        directory = self.workspace.new_path("copies")
+        output = self.workspace.command("mark", original, f"--for-file={recipients}", f"--out={directory}/")
+        copies = {copy.read_bytes() for copy in directory.rglob("*.jpg")}
+        require(len(copies) == len(names), f"{len(names)} recipients got {len(copies)} different copies")
+        return Sample(output.timing, original)
+
     def trace(self, trace: Trace, match: str) -> Sample:
         output = self.client.trace(trace)
         result = json.loads(output.stdout)
@@ -150,6 +161,16 @@ class Session:
     def extract(self, embedding: Embedding) -> Sample:
         trip = self.round_trip(embedding)
         return Sample(trip.extract, trip.stego)
+
+    def map_of_changes(self) -> Sample:
+        assert isinstance(self.interface, Http), "only the dashboard shows this map"
+        trip = self.round_trip(JPEG)
+        changes = self.workspace.new_path("png")
+        output = self.workspace.curl(
+            "/api/compare", "-F", f'file=@"{trip.stego}"', "-F", f'cover=@"{trip.cover}"', "-o", changes
+        )
+        require(len(Image.open(changes).convert("L").getcolors() or []) > 1, "the map shows no change")
+        return Sample(output.timing, trip.cover)
 
     def capacity(self, is_robust: bool) -> Sample:
         cover = self.photo.file("jpg")
@@ -203,6 +224,7 @@ FEATURES = [
     first_copy("a PNG", "png", "PNG", baselines.TO_PNG),
     first_copy("a JPEG", "jpg", "JPEG", baselines.JPEG_TO_JPEG),
     Feature("further copy of a JPEG", baselines.JPEG_TO_JPEG, Session.further_copy),
+    Feature("copies for a list", baselines.JPEG_TO_JPEGS, Session.copies_for_list, LARGE, (CommandLine,)),
     Feature("trace of an unchanged copy", baselines.DECODE_JPEG, Session.trace_copy),
     Feature("trace of a leak", baselines.DECODE_JPEG, lambda it: it.trace_leak(is_blind=False)),
     Feature("blind trace of a leak", baselines.DECODE_JPEG, lambda it: it.trace_leak(is_blind=True)),
@@ -210,6 +232,7 @@ FEATURES = [
     Feature("blind trace that finds nothing", baselines.DECODE_JPEG, lambda it: it.trace_nothing(is_blind=True)),
     Feature("report with the original", baselines.DECODE_JPEG, Session.report, LARGE),
     *embed_and_extract("JPEG", JPEG, baselines.STEGHIDE_EMBED, baselines.STEGHIDE_EXTRACT),
+    Feature("map of changes", baselines.JPEG_TO_JPEG, Session.map_of_changes, LARGE, (Http,)),
     *embed_and_extract("JPEG, large secret", JPEG_LARGE_SECRET, baselines.JPEG_TO_JPEG, baselines.DECODE_JPEG, LARGE),
     *embed_and_extract("robust", ROBUST, baselines.JPEG_TO_JPEG, baselines.DECODE_JPEG),
     *embed_and_extract("adaptive PNG", ADAPTIVE, baselines.TO_PNG, baselines.DECODE_PNG),

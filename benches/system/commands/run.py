@@ -71,8 +71,9 @@ def print_table(results: dict[Row, Runs]) -> None:
     for row, runs in results.items():
         own = median(runs.own)
         baseline = median(runs.baseline)
-        ratio = own.elapsed_s / baseline.elapsed_s
-        cpu_ratio = own.cpu_s / baseline.cpu_s
+        pairs = list(zip(runs.own, runs.baseline, strict=True))
+        ratio = statistics.median(ours.elapsed_s / theirs.elapsed_s for ours, theirs in pairs)
+        cpu_ratio = statistics.median(ours.cpu_s / theirs.cpu_s for ours, theirs in pairs)
         cells = [row.feature, row.interface, row.size, f"{own.elapsed_s:.3f}", f"{own.cpu_s:.3f}", row.baseline.name]
         cells += [f"{baseline.elapsed_s:.3f} ({baseline.cpu_s:.3f})", f"{ratio:.1f}", f"{cpu_ratio:.1f}"]
         lines.append((ratio, f"| {' | '.join(cells)} |"))

@@ -3,7 +3,7 @@
 //! | remote host | new connection | open connection |
 //! |---|---|---|
 //! | listening | accepted by the kernel, even while the process is frozen | |
-//! | process killed | refused | closed |
+//! | process killed | refused | reset |
 //! | powered off or partitioned | no response | stalls; data is retransmitted later |
 //! | rebooted | | reset on the next send |
 //!
@@ -31,7 +31,7 @@ use tokio::time::Sleep;
 
 pub use self::faults::{
     drop_large, forget_connections, heal, is_reachable, partition, power_off, power_on,
-    set_address, set_default_quality, set_quality, set_reset_rate,
+    reset_connections, set_address, set_default_quality, set_quality, set_reset_rate,
 };
 use super::{process, random};
 use crate::clock::{self, Instant};

@@ -310,8 +310,9 @@ impl Host {
         }
     }
 
-    /// Sends SIGKILL. The kernel keeps running and refuses connections.
+    /// Sends SIGKILL. The kernel keeps running, resets the open connections, and refuses new ones.
     pub fn kill(&self) {
+        sim::net::reset_connections(self.ip);
         self.register_disk();
         {
             let mut process = self.process.lock().unwrap();

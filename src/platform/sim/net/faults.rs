@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::super::random;
-use super::{LinkQuality, Pipe, send_reset, with};
+use super::{LinkQuality, Pipe, Segment, send, send_reset, with};
 use crate::clock;
 
 /// Maximum retransmission delay after a partition heals.
@@ -101,6 +101,16 @@ pub fn forget_connections(host: IpAddr) {
     for pipe in with(|net| net.live_pipes()) {
         let mut pipe = pipe.lock();
         pipe.broken |= pipe.from.0 == host || pipe.to.0 == host;
+    }
+}
+
+/// Resets the open connections of `host`, as its kernel does in a crash. Each reset arrives after
+/// the data that `host` has already sent.
+pub fn reset_connections(host: IpAddr) {
+    for pipe in with(|net| net.live_pipes()) {
+        if pipe.lock().from.0 == host {
+            send(&pipe, Segment::Reset);
+        }
     }
 }
 

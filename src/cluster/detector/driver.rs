@@ -5,7 +5,7 @@
 //! keepalive on it every probe interval.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -156,6 +156,7 @@ async fn watch_leader(ctx: &DetectorContext, leader: &Member, term: Term) {
     let signals = WatchSignals::default();
     tokio::select! {
         () = run_watch(ctx, leader, &events, &signals) => {}
+        () = report_resets(ctx, leader, &events) => {}
         () = probe(ctx, leader, &events, &signals) => {}
         () = process_events => {}
     }
@@ -189,6 +190,7 @@ impl LeaderMonitor<'_> {
     fn publish(&self) {
         let liveness = match self.rules.failure() {
             Some(cause) => Liveness::Dead(cause),
+            None if self.rules.is_disconnected() => Liveness::Disconnected,
             None if self.rules.is_suspected() => Liveness::Suspected,
             None => Liveness::Alive,
         };
@@ -260,6 +262,13 @@ impl LeaderMonitor<'_> {
     }
 }
 
+/// Reports each connection to the leader that is reset.
+async fn report_resets(ctx: &DetectorContext, leader: &Member, events: &mpsc::Sender<Event>) {
+    let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
+    let mut resets = pin!(link.resets());
+    while resets.next().await.is_some() && events.send(Event::Reset).await.is_ok() {}
+}
+
 /// Maintains the watch connection, on which the leader sends keepalives. When it closes, reconnects
 /// immediately and reports each refused attempt. Retries until the leader responds, because an
 /// exiting process may still accept TCP connections.
@@ -272,7 +281,6 @@ async fn run_watch(
     let timings = &ctx.timings;
     let open_timeout = Duration::from_millis(timings.probe_timeout_ms) * OPEN_TIMEOUT_FACTOR;
     let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
-    let reconnect_interval = Duration::from_millis(timings.reconnect_interval_ms);
     let mut attempts = FuturesUnordered::new();
     let mut opened = false;
     // The leader's incarnation on the first watch connection.
@@ -282,20 +290,13 @@ async fn run_watch(
     loop {
         let is_dead = ctx.suspicion.dead_leader() == Some(leader.raft_id);
         let is_confirming = opened && !is_dead && refusals < timings.probe_misses;
-        if attempts.is_empty() {
+        // While a crash is being confirmed, dial all at once. On Wi-Fi, a later dial would wait
+        // behind this node's suspicion poll, and its refusal behind those for other followers.
+        let dials = if is_confirming { timings.probe_misses as usize + SPARE_DIALS } else { 1 };
+        while attempts.len() < dials {
             attempts.push(link.open_watch(WATCH, open_timeout));
         }
-        // While a crash is being confirmed, do not wait a round trip for each refusal.
-        let may_overlap =
-            is_confirming && attempts.len() < timings.probe_misses as usize + SPARE_DIALS;
-        let result = tokio::select! {
-            biased;
-            Some(result) = attempts.next() => result,
-            () = precise_sleep(reconnect_interval), if may_overlap => {
-                attempts.push(link.open_watch(WATCH, open_timeout));
-                continue;
-            }
-        };
+        let result = attempts.next().await.expect("there is an attempt");
         let event = match result {
             Ok(response) => {
                 attempts.clear();
@@ -309,10 +310,11 @@ async fn run_watch(
                 if events.send(event).await.is_err() {
                     return;
                 }
+                let mut other_resets = pin!(link.resets());
                 tokio::select! {
                     () = read_keepalives(response.into_body(), &link, timings, signals) => {}
                     // After a crash, the reset of this connection may wait behind dozens of others.
-                    () = link.wait_for_reset() => {}
+                    _ = other_resets.next() => {}
                 }
                 tracing::debug!(leader = %leader.name, "watch connection closed; probing");
                 Some(Event::WatchClosed { at: clock::now() })

@@ -95,9 +95,18 @@ pub enum Liveness {
     /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
     /// declare the leader dead.
     Suspected,
+    /// Like `Suspected`, and several connections to the leader were reset, as in a crash.
+    Disconnected,
     /// Too many consecutive connections were refused, too many probes timed out, or it has
     /// restarted.
     Dead(FailureKind),
+}
+
+impl Liveness {
+    /// Returns true while the detector is finding out whether the leader is dead.
+    pub fn is_in_doubt(self) -> bool {
+        matches!(self, Self::Suspected | Self::Disconnected)
+    }
 }
 
 impl From<Liveness> for LeaderState {
@@ -105,7 +114,7 @@ impl From<Liveness> for LeaderState {
         match liveness {
             Liveness::NoLeader => Self::None,
             Liveness::Alive => Self::Alive,
-            Liveness::Suspected => Self::Suspected,
+            Liveness::Suspected | Liveness::Disconnected => Self::Suspected,
             Liveness::Dead(FailureKind::Crashed | FailureKind::Restarted) => Self::Crashed,
             Liveness::Dead(FailureKind::Silent) => Self::Silent,
         }
@@ -162,6 +171,21 @@ impl Suspicion {
         let mut state = self.state.subscribe();
         let dead = state.wait_for(|state| state.is_dead(leader, term));
         matches!(tokio::time::timeout(timeout, dead).await, Ok(Ok(_)))
+    }
+
+    /// Waits until `leader` is [`Liveness::Disconnected`] in `term`. Cancel-safe.
+    async fn wait_until_disconnected(&self, leader: RaftId, term: Term) {
+        let disconnected = LeaderLiveness { leader, term, liveness: Liveness::Disconnected };
+        // This cannot fail, because `self` holds the sender.
+        let _ = self.state.subscribe().wait_for(|state| *state == disconnected).await;
+    }
+
+    /// Waits while the leader [is in doubt](Liveness::is_in_doubt), for at most `timeout`.
+    /// Cancel-safe.
+    pub async fn wait_for_verdict(&self, timeout: Duration) {
+        let mut state = self.state.subscribe();
+        let verdict = state.wait_for(|state| !state.liveness.is_in_doubt());
+        let _ = tokio::time::timeout(timeout, verdict).await;
     }
 }
 

@@ -4,12 +4,18 @@
 //! A leader is declared dead after several consecutive refused connections or missed probes. An
 //! append, a probe response or a new watch connection resets the count. A leader whose process has
 //! restarted stays dead, because it leads again only in a later term.
+//!
+//! A crash first shows in reset connections, a round trip before the refusals. That is too little to
+//! declare the leader dead, because a proxy or a firewall can reset connections too.
 
 use stegcluster_platform::clock::Instant;
 
 /// While the leader's keepalives still arrive, it takes this many times more missed probes to
 /// declare it dead. Packet loss is then more likely than a one-way partition.
 const ONE_WAY_FACTOR: u32 = 2;
+/// A leader is disconnected once this many connections to it were reset. A crash resets all of
+/// them, and an idle follower has three besides its watch connection.
+const RESETS_MIN: u32 = 2;
 
 /// Why a leader is considered dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +35,8 @@ pub enum Event {
     WatchClosed {
         at: Instant,
     },
+    /// An open connection to the leader was reset, on any lane.
+    Reset,
     /// A reconnect was refused.
     Refused,
     /// A reconnect reached a new process of the leader's node.
@@ -62,6 +70,7 @@ pub struct LivenessTracker {
     /// was later. `None` unless the stream has closed.
     closed_at: Option<Instant>,
     was_opened: bool,
+    resets: u32,
     refusals: u32,
     misses: u32,
     /// How many of the missed probes were sent after the last keepalive.
@@ -88,6 +97,12 @@ impl LivenessTracker {
     /// Returns true if the watch connection has closed or a probe was missed.
     pub fn is_suspected(&self) -> bool {
         self.closed_at.is_some() || self.misses > 0
+    }
+
+    /// Returns true if the watch connection has closed, several connections were reset, and the
+    /// leader has not been heard since.
+    pub fn is_disconnected(&self) -> bool {
+        self.closed_at.is_some() && self.resets >= RESETS_MIN
     }
 
     /// Returns when the signs of `cause` began: when the watch connection closed, or when the
@@ -155,6 +170,10 @@ impl LivenessTracker {
                 }
                 None
             }
+            Event::Reset => {
+                self.resets += 1;
+                None
+            }
             Event::Refused => self.on_refused(contact),
             Event::ProbeMissed { sent } => self.on_probe_missed(sent, contact),
         }
@@ -173,10 +192,11 @@ impl LivenessTracker {
         self.conclude(self.refusals >= self.misses_max, self.refusals, FailureKind::Crashed)
     }
 
-    /// Resets the refusal count for a message that arrived after the watch connection closed. The
+    /// Restarts the counts for a message that arrived after the watch connection closed. The
     /// leader stays suspected: it may have crashed while that message was buffered.
     fn on_contact(&mut self, at: Instant) {
         self.closed_at = Some(at);
+        self.resets = 0;
         self.refusals = 0;
         if self.failure == Some(FailureKind::Crashed) {
             self.failure = None;
@@ -251,6 +271,20 @@ mod tests {
         assert_eq!(rules.failure(), Some(FailureKind::Crashed));
         assert_eq!(actions.last(), Some(&Action::DeclareDead(FailureKind::Crashed)));
         assert_eq!(actions.len(), 3);
+    }
+
+    #[test]
+    fn several_resets_disconnect_the_leader_until_it_is_heard() {
+        use Event::*;
+        let is_disconnected = |events: &[Event], contact| run(events, contact).0.is_disconnected();
+        assert!(!is_disconnected(&[WatchOpened, Reset, closed(3)], None));
+        assert!(!is_disconnected(&[Reset, closed(2), Reset], None));
+        let resets = [WatchOpened, Reset, closed(3), Reset];
+        assert!(is_disconnected(&resets, None));
+        for sign in [WatchOpened, ProbeAcked { sent: at(4) }] {
+            assert!(!is_disconnected(&[&resets[..], &[sign]].concat(), None));
+        }
+        assert!(!is_disconnected(&[&resets[..], &[Refused]].concat(), Some(at(4))));
     }
 
     #[test]
@@ -331,6 +365,7 @@ mod tests {
         prop_oneof![
             Just(Event::WatchOpened),
             Just(closed(0)),
+            Just(Event::Reset),
             Just(Event::Refused),
             Just(Event::ProbeAcked { sent: at(0) }),
             Just(missed(0)),
@@ -378,7 +413,7 @@ mod tests {
                     Event::ProbeAcked { .. } => misses = 0,
                     Event::Refused => refusals += 1,
                     Event::WatchOpened => (misses, refusals) = (0, 0),
-                    Event::WatchClosed { .. } | Event::Keepalive | Event::Restarted => {}
+                    Event::WatchClosed { .. } | Event::Reset | Event::Keepalive | Event::Restarted => {}
                 }
                 match rules.step(*event, at(ms as u64 + 1), None) {
                     Some(Action::DeclareDead(FailureKind::Silent)) => prop_assert!(misses >= 3),

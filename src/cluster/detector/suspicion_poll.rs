@@ -1,8 +1,11 @@
 //! The suspicion poll: checks whether the other voters also consider the leader dead.
 //!
-//! The detector starts an election only if a quorum, including this node, has independently
-//! declared the same leader dead in the same term. To avoid split votes, the node with the most
-//! up-to-date log campaigns first.
+//! The detector starts an election only if this node has declared the leader dead, and a quorum has
+//! lost the same leader in the same term. To avoid split votes, the node with the most up-to-date
+//! log campaigns first.
+//!
+//! A voter agrees once it has declared the leader dead, or once its connections to the leader were
+//! reset. So after a crash, the responses travel while each node still waits for its refusals.
 
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ use stegcluster_platform::net::faults::{PeerRef, TrafficFlow};
 use tokio::time::MissedTickBehavior;
 
 use super::timeouts::Timeouts;
+use super::timer::precise_sleep;
 use super::{DetectorContext, ElectionRequest, Liveness, Suspicion};
 use crate::peer::PROBE;
 use crate::peer::link::{Lane, Links};
@@ -27,6 +31,9 @@ pub const WATCH: &str = "/detector/watch";
 /// A header of the response to [`WATCH`]: a random number that changes when the node restarts.
 pub const INCARNATION: &str = "x-stegcluster-incarnation";
 const SUSPECT: &str = "/detector/suspect";
+/// The leader's last entries may arrive together with its resets. Raft gets this long to append
+/// them, because a response with an outdated log position could make two nodes campaign.
+const LAST_ENTRIES_WAIT: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct SuspicionPollRequest {
@@ -96,7 +103,7 @@ pub fn mount(
                 request.term,
             );
             let timeout = Timeouts::derive(&timings, links.rto_max()).evidence_wait;
-            let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
+            let dead = agrees(&suspicion, &request, timeout).await;
             if dead {
                 message.finish(true);
             }
@@ -108,6 +115,19 @@ pub fn mount(
             })
         },
     );
+}
+
+/// Waits until this node has lost the leader of `request` too. Returns false after `timeout`.
+async fn agrees(suspicion: &Suspicion, request: &SuspicionPollRequest, timeout: Duration) -> bool {
+    let disconnected = async {
+        suspicion.wait_until_disconnected(request.leader, request.term).await;
+        precise_sleep(LAST_ENTRIES_WAIT).await;
+    };
+    tokio::select! {
+        biased;
+        is_dead = suspicion.wait_until_dead(request.leader, request.term, timeout) => is_dead,
+        () = disconnected => true,
+    }
 }
 
 /// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
@@ -164,6 +184,10 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         return;
     }
     let timeouts = Timeouts::derive(&ctx.timings, ctx.links.rto_max());
+    // The other voters agree, but only this node's own detector can rule out a live leader.
+    if !ctx.suspicion.wait_until_dead(leader, term, timeouts.evidence_wait).await {
+        return;
+    }
     if ahead > 0 {
         let delay = timeouts.stagger * ahead;
         let mut views = ctx.views.clone();
@@ -172,10 +196,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
             return;
         }
     }
-    // The other voters agree, but this node's own detector may not have fired yet.
-    if ctx.suspicion.wait_until_dead(leader, term, timeouts.evidence_wait).await
-        && let Liveness::Dead(cause) = ctx.suspicion.liveness()
-    {
+    if let Liveness::Dead(cause) = ctx.suspicion.liveness() {
         let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term, cause };
         // If the channel is full, a campaign is already in progress.
         let _ = ctx.campaigns.try_send(campaign);

@@ -28,7 +28,8 @@ pub struct Timeouts {
     pub probe_timeout: Duration,
     /// About how long a leader may be silent before it is declared dead.
     pub silence_max: Duration,
-    /// How long a polled voter may delay its response while it probes the leader.
+    /// How long a voter may delay its response to a poll or a vote request, while it probes the
+    /// leader.
     pub evidence_wait: Duration,
     /// How long a candidate delays its election for each candidate that ranks above it.
     pub stagger: Duration,

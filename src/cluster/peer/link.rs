@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, stream};
 use http::StatusCode;
 use parking_lot::Mutex;
 use stegcluster_api::ident::{NodeName, RaftId};
@@ -26,8 +27,8 @@ use super::round_trip::RoundTripEstimator;
 use crate::observe::history::HistoryRecorder;
 use crate::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 
-/// The most resets that wait for a reader. A crash causes one for each connection, and any of them
-/// is enough.
+/// The most resets that wait for a reader. A crash causes one for each connection, and a few of
+/// them are enough.
 const RESETS_MAX: usize = 16;
 
 /// Makes the links to all peers, which share one pool of connections. Cheap to clone.
@@ -206,15 +207,17 @@ impl Link {
         self.links.idle.idleness(&self.pool_key())
     }
 
-    /// Waits until the peer resets any connection from this node, as it does when it crashes.
-    /// Cancel-safe.
-    pub async fn wait_for_reset(&self) {
-        let mut resets = self.links.resets.subscribe();
-        // An error only means that older resets were missed, because `self` holds the sender.
-        while resets.recv().await.as_ref() != Ok(&self.addr) {}
+    /// Returns an endless stream with an item for each connection from this node that the peer
+    /// resets from now on, as it does when it crashes.
+    pub fn resets(&self) -> impl Stream<Item = ()> {
+        stream::unfold(self.links.resets.subscribe(), move |mut resets| async move {
+            // An error only means that older resets were missed, because `self` holds the sender.
+            while resets.recv().await.as_ref() != Ok(&self.addr) {}
+            Some(((), resets))
+        })
     }
 
-    /// Returns a function that ends [`Self::wait_for_reset`].
+    /// Returns a function that adds an item to [`Self::resets`].
     pub(super) fn reset_reporter(&self) -> impl FnOnce() + use<> {
         let resets = self.links.resets.clone();
         let addr = self.addr.clone();

@@ -264,7 +264,7 @@ impl Consensus {
         loop {
             // An election needs the other lanes itself.
             let is_electing = self.view().candidate.is_some()
-                || matches!(self.ctx.suspicion.liveness(), Liveness::Suspected | Liveness::Dead(_));
+                || !matches!(self.ctx.suspicion.liveness(), Liveness::Alive | Liveness::NoLeader);
             let lanes = if is_electing { &[Lane::Background] } else { self.lanes_to(member) };
             let lanes = lanes.iter().map(|lane| background.on_lane(*lane));
             let stalest = lanes.max_by_key(Link::idleness).expect("there is a lane");

@@ -34,7 +34,7 @@ use super::types::{
     AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteRequest,
     position,
 };
-use crate::detector::{LastContact, Suspicion};
+use crate::detector::{LastContact, Suspicion, Timeouts};
 use crate::peer::CHECK;
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
@@ -170,6 +170,13 @@ fn mount_votes(
     let events = events.clone();
     route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRequest| async move {
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        let received = receive(&consensus, MessageKind::Vote, &envelope, &rpc.vote);
+        if rpc.leadership_transfer_from.is_none() {
+            // This node may have agreed in the suspicion poll before its own detector was sure.
+            let timeouts = Timeouts::derive(&consensus.ctx.timings, consensus.links().rto_max());
+            suspicion.wait_for_verdict(timeouts.evidence_wait).await;
+            check_sender(&consensus, &envelope.from, &rpc.vote)?;
+        }
         // Ignore the old leader's lease only if this node's own detector considers this leader
         // dead in this term.
         let view = consensus.view();
@@ -197,7 +204,6 @@ fn mount_votes(
             rpc.leadership_transfer_from = leader_vote;
         }
         let term = rpc.vote.leader_id.term;
-        let received = receive(&consensus, MessageKind::Vote, &envelope, &rpc.vote);
         let response = consensus.raft.vote(rpc).await.map_err(Rejection::unavailable)?;
         received.finish(response.vote_granted);
         #[cfg(feature = "simulation")]

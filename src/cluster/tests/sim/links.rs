@@ -106,10 +106,10 @@ fn cluster_forms_on_a_slow_link() {
     }
 }
 
-/// Four round trips pass until the first commit: see "Election" in docs/architecture.md. The
-/// response to a follower's write takes half of one more.
+/// Three and a half round trips pass until the first commit: see "Election" in
+/// docs/architecture.md. The response to a follower's write takes half of one more.
 #[test]
-fn waiting_writes_commit_four_round_trips_after_a_crash() {
+fn waiting_writes_commit_within_four_round_trips_after_a_crash() {
     const ROUND_TRIP_MS: u64 = 300;
     /// The time for fsyncs and timers, in round trips.
     const SLACK: f64 = 0.2;
@@ -134,11 +134,52 @@ fn waiting_writes_commit_four_round_trips_after_a_crash() {
             let puts: Vec<_> = survivors.map(|host| (host, spawn(put(host)))).collect();
             for (host, put) in puts {
                 let round_trips = put.await.unwrap().unwrap() / ROUND_TRIP_MS as f64;
-                let expected = if cluster.leader() == Some(host) { 4.0 } else { 4.5 };
+                let expected = if cluster.leader() == Some(host) { 3.5 } else { 4.0 };
                 ensure(&cluster, round_trips <= expected + SLACK, || {
                     format!("{nodes} nodes: a write took {round_trips} round trips, not {expected}")
                 });
             }
+        });
+    }
+}
+
+/// The voters agree in the suspicion poll, but nobody finds the leader's port closed.
+#[test]
+fn live_leader_whose_connections_are_all_reset_stays() {
+    for nodes in [3, 5] {
+        for link in [LinkQuality::default(), link(5, 2, 0), link(50, 0, 0)] {
+            with_seeds(SEEDS, nodes, move |cluster, _| async move {
+                quality(&cluster, link);
+                write_for(&cluster, ADAPTATION).await;
+                let before = newest_term(&cluster);
+                for _ in 0..3 {
+                    sim::net::reset_connections(cluster.hosts[cluster.leader().unwrap()].ip);
+                    write_for(&cluster, Duration::from_secs(2)).await;
+                }
+                ensure(&cluster, newest_term(&cluster) == before, || {
+                    format!("{nodes} nodes held an election on {link:?}")
+                });
+            });
+        }
+    }
+}
+
+/// One of the two followers gets its refusals long after the other. If the other one campaigns, a
+/// denied vote would cost a second election.
+#[test]
+fn voter_that_has_agreed_to_a_crash_grants_its_vote_once_it_is_sure() {
+    for offset in [1, 2] {
+        with_seeds(SEEDS, 3, move |cluster, leader| async move {
+            sim::advance(ADAPTATION).await;
+            let before = newest_term(&cluster);
+            let late = &cluster.hosts[(leader + offset) % 3];
+            sim::net::set_quality(late.ip, cluster.hosts[leader].ip, link(30, 0, 0));
+            Fault::Kill(leader).begin(&cluster).await;
+            let ms = failover_ms(&cluster, leader).await;
+            let term = newest_term(&cluster);
+            ensure(&cluster, term.0 == before.0 + 1 && ms <= 100.0, || {
+                format!("writes resumed after {ms} ms, in term {term} after term {before}")
+            });
         });
     }
 }

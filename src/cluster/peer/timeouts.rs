@@ -54,6 +54,11 @@ impl Link {
         self.links.round_trip(self.addr()).map_or(Duration::ZERO, |estimate| estimate.rto)
     }
 
+    /// Returns half of this link's usual round trip, or zero if nothing was measured yet.
+    pub fn one_way_delay(&self) -> Duration {
+        self.links.one_way_delay(self.addr())
+    }
+
     /// Raises the RTO of this link to at least `rto`. It shrinks again as after a slow sample.
     pub fn raise_rto(&self, rto: Duration) {
         let mut peers = self.links.round_trips.lock();

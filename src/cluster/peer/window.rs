@@ -24,6 +24,10 @@ const DELAY_FACTOR: f64 = 1.5;
 const QUEUE_DELAY: Duration = Duration::from_millis(50);
 /// One acknowledgement raises the window to at most this multiple of the bytes that were in flight.
 const GROWTH_MAX: f64 = 8.0;
+/// Small messages are paced while acknowledgements take longer than this. Tuned on the drill with
+/// five laptops on the simulated hotspot, where they take 15 to 20 ms unless the radio is full.
+const UNPACED_DELAY_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// A message that the peer has not acknowledged yet.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +83,21 @@ impl SendWindow {
         self.last_delay
     }
 
+    /// Returns how long the sender should collect data after a message that has emptied its
+    /// backlog.
+    ///
+    /// Wi-Fi gives each station a turn for one packet, however small. So on a full radio, many
+    /// small messages build a queue although they hardly fill the window. As in Nagle's algorithm
+    /// (RFC 896), a sender that waits for each acknowledgement is never delayed.
+    pub fn pause(&self) -> Duration {
+        match self.last_delay {
+            Some(delay) if self.messages.len() > 1 => {
+                delay.saturating_sub(UNPACED_DELAY_MAX).min(PAUSE_MAX)
+            }
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
     /// Records a message of `bytes` bytes.
     pub fn on_sent(&mut self, bytes: usize, now: Instant) {
         self.in_flight_bytes += bytes;
@@ -115,6 +134,23 @@ impl SendWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_overlapping_messages_on_a_slow_link_are_paced() {
+        let ms = Duration::from_millis;
+        for (delay_ms, pause_ms) in [(1, 0), (20, 0), (30, 10), (300, 20)] {
+            let mut window = SendWindow::default();
+            let now = stegcluster_platform::clock::now();
+            // A new leader's first writes follow its first entry at once.
+            window.on_sent(100, now);
+            window.on_sent(100, now);
+            assert_eq!(window.pause(), Duration::ZERO);
+            window.on_acknowledged(now + ms(delay_ms));
+            assert_eq!(window.pause(), Duration::ZERO);
+            window.on_sent(100, now + ms(delay_ms));
+            assert_eq!(window.pause(), ms(pause_ms));
+        }
+    }
 
     /// A link with an unlimited buffer, and a sender that always has data.
     struct Transfer {

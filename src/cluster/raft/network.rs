@@ -38,9 +38,11 @@ use crate::peer::link::{Lane, Link, Links};
 /// A follower has this many heartbeat intervals to store a batch of entries.
 const HEARTBEATS_PER_APPEND_TIMEOUT: u32 = 2;
 
-/// How long a new commit index waits to be piggybacked on entries. Followers need the index only to
-/// apply entries, so the delay does little harm.
-const COMMIT_LINGER: Duration = Duration::from_millis(2);
+/// A new commit index waits for half a round trip to be piggybacked on entries, within these
+/// bounds. Followers need the index only to apply entries, and their reads wait longer than that
+/// for the leader's quorum.
+const COMMIT_LINGER_MIN: Duration = Duration::from_millis(2);
+const COMMIT_LINGER_MAX: Duration = Duration::from_millis(15);
 /// While entries keep coming, followers learn a new commit index at most this often. That also
 /// delays a linearizable read on a follower.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(5);
@@ -160,7 +162,9 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         let results = match &mut self.appender {
             Appender::Entries(replicator) => {
                 let timeout = option.hard_ttl() * HEARTBEATS_PER_APPEND_TIMEOUT;
-                replicator.send(link, Box::pin(coalesce(input)), timeout)
+                let own_link = link.clone();
+                let requests = coalesce(input, move || own_link.one_way_delay());
+                replicator.send(link, Box::pin(requests), timeout)
             }
             Appender::Heartbeats(heartbeats) => {
                 let mut input = input;
@@ -238,7 +242,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     }
 }
 
-/// Drops a request without entries if another follows within [`COMMIT_LINGER`]. This is safe,
+/// Drops a request without entries if another follows within about `one_way_delay`. This is safe,
 /// because openraft treats acknowledgements as cumulative.
 ///
 /// Requests with uncommitted entries raise the commit index at most once per [`COMMIT_INTERVAL`],
@@ -246,16 +250,21 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 /// the newest index.
 fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+    one_way_delay: impl Fn() -> Duration,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
-    let requests = futures_util::stream::unfold(requests.fuse(), |mut requests| async move {
-        let mut request = requests.next().await?;
-        while request.entries.is_empty() {
-            match tokio::time::timeout(COMMIT_LINGER, requests.next()).await {
-                Ok(Some(next)) => request = next,
-                Ok(None) | Err(_) => break,
+    let requests = futures_util::stream::unfold(requests.fuse(), move |mut requests| {
+        let linger = one_way_delay().clamp(COMMIT_LINGER_MIN, COMMIT_LINGER_MAX);
+        async move {
+            let mut request = requests.next().await?;
+            let deadline = clock::now() + linger;
+            while request.entries.is_empty() {
+                match tokio::time::timeout_at(deadline, requests.next()).await {
+                    Ok(Some(next)) => request = next,
+                    Ok(None) | Err(_) => break,
+                }
             }
+            Some((request, requests))
         }
-        Some((request, requests))
     });
     let mut announced: Option<AnnouncedCommit> = None;
     requests.map(move |mut request| {
@@ -297,7 +306,7 @@ mod tests {
     async fn commit_index_is_piggybacked_on_the_next_append() {
         let (sender, requests) = mpsc::channel(8);
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-        let mut coalesced = std::pin::pin!(coalesce(requests));
+        let mut coalesced = std::pin::pin!(coalesce(requests, || Duration::ZERO));
         for append in [request(5, 0, 4), request(5, 0, 5), request(5, 2, 5), request(7, 0, 6)] {
             sender.send(append).await.unwrap();
         }
@@ -305,7 +314,7 @@ mod tests {
         assert_eq!(next().await, Some((2, Some(log_id(5)))));
         let started = tokio::time::Instant::now();
         assert_eq!(next().await, Some((0, Some(log_id(6)))));
-        assert_eq!(started.elapsed(), COMMIT_LINGER);
+        assert_eq!(started.elapsed(), COMMIT_LINGER_MIN);
         // These entries follow too soon to raise the commit index.
         sender.send(request(7, 1, 7)).await.unwrap();
         assert_eq!(next().await, Some((1, Some(log_id(6)))));
@@ -313,5 +322,17 @@ mod tests {
         drop(sender);
         assert_eq!(next().await, Some((0, Some(log_id(8)))));
         assert_eq!(next().await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_index_waits_longer_on_a_slow_link() {
+        let ms = Duration::from_millis;
+        for (one_way_delay, linger) in [(ms(7), ms(7)), (ms(150), COMMIT_LINGER_MAX)] {
+            let requests = futures_util::stream::iter([request(5, 0, 5)]);
+            let requests = requests.chain(futures_util::stream::pending());
+            let started = tokio::time::Instant::now();
+            std::pin::pin!(coalesce(requests, || one_way_delay)).next().await.unwrap();
+            assert_eq!(started.elapsed(), linger);
+        }
     }
 }

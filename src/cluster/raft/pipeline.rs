@@ -372,6 +372,11 @@ async fn send_all(
         window.send_modify(|window| window.on_sent(frame.len(), clock::now()));
         slot.send(range);
         sender.send(frame).await.ok()?;
+        // If this leader crashes, its resets wait behind all that it has queued.
+        let pause = window.borrow().pause();
+        if backlog.batches.is_empty() && !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
     }
 }
 

@@ -23,7 +23,8 @@ BINARY := $(or $(STEGCLUSTER),$(TARGET_DIR)/release/stegcluster)
 BUILD_BINARY := $(if $(STEGCLUSTER),,build)
 
 .PHONY: help demo test install uninstall check test-slow browser-test sim setup clean \
-  build static reader package release pictures fuzz audit bench-links bench-class bench-marks bench-commands
+  build static reader package release pictures fuzz audit bench-links bench-class bench-marks \
+  bench-commands bench-drill
 
 # The default target lists the headings and the descriptions that follow two hash signs.
 help:
@@ -163,6 +164,10 @@ audit: ## Look for known vulnerabilities of dependencies; needs the network
 # LINKS takes more options, such as LINKS='--links hotspot --phases crash'. Needs etcd and iproute2.
 bench-links: $(BUILD_BINARY) ## Compare the failover with that of etcd, as in the README
 	benches/system/cluster/links.py $(BINARY) $(LINKS)
+
+# DRILL takes more options, such as DRILL='--laptops 3'. Needs iproute2.
+bench-drill: $(BUILD_BINARY) ## Time 30 elections of five laptops on a simulated hotspot
+	benches/system/cluster/drill.py $(BINARY) $(DRILL)
 
 bench-class: $(BUILD_BINARY) ## Play the guide's demonstration before 30 tabs and ten phones that fetch the reader
 	benches/system/cluster/classroom.py $(BINARY)

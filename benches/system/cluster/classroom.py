@@ -66,10 +66,11 @@ class Laptop(Node):
 
 
 def wait_healthy(laptops):
+    can_lose = (len(laptops) - 1) // 2
     deadline = time.monotonic() + READY_TIMEOUT_S
     while time.monotonic() < deadline:
         with contextlib.suppress(*REQUEST_ERRORS):
-            if all(laptop.metric("cluster_can_lose") == 1 for laptop in laptops):
+            if all(laptop.metric("cluster_can_lose") == can_lose for laptop in laptops):
                 return
         time.sleep(0.2)
     raise SystemExit("the cluster has not become healthy")
@@ -122,16 +123,22 @@ def bench(laptop):
     return report["throughput_rps"], report["failed"]
 
 
-def play(binary, directory):
-    """Returns true if all targets are met."""
-    network = Network(1, LAPTOPS + PHONES, LINKS["hotspot"])
-    laptops = [Laptop(f"n{number}", directory, host, binary) for number, host in enumerate(network.hosts[:LAPTOPS], 1)]
-    phones = network.hosts[LAPTOPS:]
+def start_cluster(network, count, binary, directory):
+    """Starts a node on each of the first `count` hosts. Returns those laptops once the cluster is healthy."""
+    laptops = [Laptop(f"n{number}", directory, host, binary) for number, host in enumerate(network.hosts[:count], 1)]
     peers = ",".join(f"{laptop.name}={laptop.host.address}" for laptop in laptops)
     network.make_slow()
     for laptop in laptops:
         laptop.spawn(laptop.host.command([binary, "serve", f"--id={laptop.name}", f"--peers={peers}"]))
     wait_healthy(laptops)
+    return laptops
+
+
+def play(binary, directory):
+    """Returns true if all targets are met."""
+    network = Network(1, LAPTOPS + PHONES, LINKS["hotspot"])
+    laptops = start_cluster(network, LAPTOPS, binary, directory)
+    phones = network.hosts[LAPTOPS:]
     teacher = next(laptop for laptop in laptops if not laptop.metric("raft_is_leader"))
 
     without_tabs_mbit_s = idle_mbit_s(network)

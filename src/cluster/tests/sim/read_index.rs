@@ -71,6 +71,14 @@ impl FakeFollower {
                 Ok(json!({ "vote": vote, "vote_granted": true, "last_log_id": last }))
             });
         }
+        // The leader asks this of a follower whose vote arrives after the victory.
+        routes.json("/raft/voter-status", Access::Joiners, |_, (): ()| async {
+            let last_log = json!({ "term": 0, "index": 0 });
+            Ok(json!({
+                "term": 1, "leader": null, "last_log": last_log, "committed": 0,
+                "stalled_ms": 0.0, "disk_full": false,
+            }))
+        });
         let this = self.clone();
         routes.json("/raft/append", Access::Joiners, move |_, message: Value| {
             let this = this.clone();

@@ -259,13 +259,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // When this returns, openraft assumes that all entries appended before are on stable
         // storage, and acknowledges them. The vote is written after those entries, so waiting for
         // the vote also waits for them.
-        let is_durable = self.cache.lock().is_durable_with(vote);
-        if is_durable {
-            // The vote's candidate has won. That is synced with the first entry of its term.
-            self.writer.write_buffered(batch).await?;
-        } else {
-            self.writer.write_and_wait(batch).await?;
-        }
+        self.writer.write_and_wait(batch).await?;
         self.cache.lock().vote = Some(*vote);
         Ok(())
     }
@@ -355,13 +349,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogCache {
-    /// Returns true if stable storage has all entries, and the term and the candidate of `vote`.
-    /// Raft needs no more than that (Raft paper, figure 2).
-    fn is_durable_with(&self, vote: &Vote) -> bool {
-        self.vote.is_some_and(|saved| saved.leader_id == vote.leader_id)
-            && self.last.is_none_or(|last| last.index() <= self.flushed)
-    }
-
     /// Evicts the oldest entries above the cache limit, but never an unflushed one.
     fn evict(&mut self) {
         while self.recent.len() > LOG_CACHE_ENTRIES_MAX {
@@ -385,25 +372,6 @@ mod tests {
     fn id(index: u64) -> LogId {
         let leader = openraft::impls::leader_id_std::LeaderId::new(1, 1);
         LogId::new(leader.to_committed(), index)
-    }
-
-    #[tokio::test]
-    async fn vote_waits_for_the_disk_unless_only_its_candidate_has_won() {
-        let store = Arc::new(MemoryStore::default());
-        let writer = LogWriter::start(store.clone(), Arc::default()).unwrap();
-        let rt = RaftRt::new(tokio::runtime::Handle::current());
-        let mut log = LogStore::open(rt, store.clone(), writer).unwrap();
-        let stable = || load::<Vote>(&store.stable(), Column::Meta, VOTE_KEY, "the vote").unwrap();
-        // This node votes for one candidate, but another one wins.
-        for vote in [Vote::new(1, 2), Vote::new_committed(1, 3), Vote::new(2, 3)] {
-            log.save_vote(&vote).await.unwrap();
-            assert_eq!(stable(), Some(vote));
-        }
-        let won = Vote::new_committed(2, 3);
-        log.save_vote(&won).await.unwrap();
-        assert_eq!(stable(), Some(Vote::new(2, 3)));
-        log.blocking_append([Entry::new_blank(id(1))]).await.unwrap();
-        assert_eq!(stable(), Some(won));
     }
 
     #[tokio::test]

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use crate::support::{BINARY, Cluster};
 
+type Field = (&'static str, &'static [u8]);
+
 #[test]
 fn retry_on_one_core_returns_the_bytes_of_all_cores() {
     const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
-    const PASSPHRASE: (&str, &[u8]) = ("passphrase", b"ladder violet oyster mango quartz");
-    let requests: [(&str, &[(&str, &[u8])]); 4] = [
+    const PASSPHRASE: Field = ("passphrase", b"ladder violet oyster mango quartz");
+    let requests: [(&str, &[Field]); 4] = [
         ("mark", &[("file", PHOTO), ("for", b"anna")]),
         ("mark", &[("file", PHOTO), ("for", b"anna"), ("format", b"webp")]),
         ("embed", &[("file", b"note"), ("cover", PHOTO), PASSPHRASE]),

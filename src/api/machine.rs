@@ -42,7 +42,7 @@ pub fn outdated_advice(node: NodeRef, runner: Runner) -> String {
     let invite = Step::Invite(node.name.clone()).describe(runner);
     format!(
         "If you have marked images while the node ran with this old data, or if the other members \
-         are lost, first see \"A node with old data\" in operate.md. To rejoin, {}. Then {invite}",
+         are lost, first see \"A node with old data\" in repair.md. To rejoin, {}. Then {invite}",
         Step::SetAside(node).describe(runner)
     )
 }

@@ -60,8 +60,8 @@ use self::output::destination;
 /// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or
 /// after its name.
 ///
-/// Some messages refer to the pages docs/operate.md and SECURITY.md. They are in the source
-/// repository, and the Debian package installs them in /usr/share/doc/stegcluster.
+/// Some messages refer to the pages docs/operate.md, docs/repair.md and SECURITY.md. They are in
+/// the source repository, and the Debian package installs them in /usr/share/doc/stegcluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",

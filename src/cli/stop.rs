@@ -261,7 +261,7 @@ impl RunningNode {
             !lasting.any(is_missing_files),
             "nothing was stopped: the files of {} were deleted or moved, and it may have the last \
              copy of the ledger. First run `stegcluster backup create --out saved.jsonl`, and then \
-             `stegcluster stop --accept-loss`; see \"Missing files\" in operate.md",
+             `stegcluster stop --accept-loss`; see \"Missing files\" in repair.md",
             self.describe()
         );
         Ok(())

@@ -227,7 +227,7 @@ fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Resul
         Ok(Start::Invited(invitation.clone()))
     } else if stored.has_member() && !has_join && node.lists_only_itself_on_loopback(id) {
         // A list with only this node on loopback is the documented way to look into a member's data
-        // (docs/operate.md, "A node with old data").
+        // (docs/repair.md, "A node with old data").
         Ok(Start::Isolated)
     } else if stored.has_member() {
         Ok(Start::Resume)

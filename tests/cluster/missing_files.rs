@@ -1,5 +1,5 @@
 //! Tests nodes whose files are deleted or replaced while they run, and the steps of "Missing files"
-//! in `docs/operate.md`. The tests of `rocks` try each kind of file.
+//! in `docs/repair.md`. The tests of `rocks` try each kind of file.
 
 use std::fs;
 
@@ -35,7 +35,7 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
     cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
     assert_eq!(client.commit("too-late").unwrap().status, 503);
     (0..3).for_each(|index| wait_missing(&cluster, index));
-    expect_output(&cluster, &["status"], 5, "operate.md");
+    expect_output(&cluster, &["status"], 5, "repair.md");
 
     let file = backup_file(&cluster);
     expect_output(&cluster, &["backup", "create", "--out", &file], 0, "the file is enough");

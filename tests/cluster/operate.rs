@@ -1,5 +1,5 @@
-//! Runs the shell examples of `docs/operate.md` on three machines. `tests/packaging` runs those for
-//! the package, the container and Kubernetes.
+//! Runs the shell examples of `docs/operate.md` and `docs/repair.md` on three machines.
+//! `tests/packaging` runs those for the package, the container and Kubernetes.
 
 use std::fs;
 
@@ -12,12 +12,13 @@ use crate::machines::{FOUNDERS, Machines, on_machines, static_binary};
 use crate::netns::{address, in_netns};
 use crate::pages::blocks;
 
-const OPERATE: &str = include_str!("../../docs/operate.md");
+const PAGES: &str =
+    concat!(include_str!("../../docs/operate.md"), include_str!("../../docs/repair.md"));
 const NODE_LIST: &str = "n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 
 /// Returns the `sh` blocks of the section with this `title`, of which there must be `N`.
 fn scripts<const N: usize>(title: &str) -> [String; N] {
-    let all = blocks(section(OPERATE, title)).into_iter();
+    let all = blocks(section(PAGES, title)).into_iter();
     let scripts: Vec<_> = all.filter(|it| it.language == "sh").map(|it| it.text).collect();
     scripts.try_into().expect(title)
 }
@@ -67,10 +68,10 @@ fn every_block_is_run() {
     ];
     let in_packaging = ["Debian package", "Container", "Kubernetes", "Upgrade the package"];
     let count = |text: &str| blocks(text).iter().filter(|it| it.language == "sh").count();
-    let tested = here.map(|title| count(section(OPERATE, title)));
+    let tested = here.map(|title| count(section(PAGES, title)));
     // `run_documented` runs only the first block of a section.
-    assert_eq!(in_packaging.map(|title| count(section(OPERATE, title))), [1; 4]);
-    assert_eq!(tested.iter().sum::<usize>() + in_packaging.len(), count(OPERATE));
+    assert_eq!(in_packaging.map(|title| count(section(PAGES, title))), [1; 4]);
+    assert_eq!(tested.iter().sum::<usize>() + in_packaging.len(), count(PAGES));
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn log_unproved_report(peer: &NodeName, evidence: &str, suspends: bool) {
         %peer, evidence,
         "a peer reports, without proof, that the data directory is an older copy; this node \
          {effect} until a second peer confirms that. If none does, see \"A node with old data\" in \
-         operate.md"
+         repair.md"
     );
 }
 

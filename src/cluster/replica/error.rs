@@ -56,7 +56,7 @@ pub enum NodeError {
     #[error(
         "{cause} while this node was running, so it acknowledges nothing more. Do not stop or \
          restart it yet: it may have the only copy of some records. First run `stegcluster backup create \
-         --out FILE` on its machine. Then see \"Missing files\" in operate.md"
+         --out FILE` on its machine. Then see \"Missing files\" in repair.md"
     )]
     MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.

@@ -86,7 +86,7 @@ pub(crate) fn missing_files_advice(nodes: &[&NodeName]) -> String {
     format!(
         "the files of {} were deleted or replaced. Do not stop any node yet. First save the \
          ledger with `stegcluster backup create --out FILE`. Then see \"Missing files\" in \
-         operate.md",
+         repair.md",
         itertools::join(nodes, ", ")
     )
 }

@@ -12,7 +12,7 @@ use crate::health::address;
 use crate::own_node::not_found;
 
 const SEE_DIVERGED: &str = "Keep all data directories, and see \"Diverged ledgers\" in \
-    operate.md, which is in the directory docs of stegcluster's source repository";
+    repair.md, which is in the directory docs of stegcluster's source repository";
 
 /// The parts of a text about nodes that do not reach each other, each without its full stop.
 struct LinkText {

@@ -686,7 +686,7 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
         tracing::warn!(
             dir = %dir.display(),
             "this directory has an old copy of the node's data. Before you delete it, see \
-             \"Delete a data directory\" in operate.md"
+             \"Delete a data directory\" in repair.md"
         );
     }
     Ok(store)

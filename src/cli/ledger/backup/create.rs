@@ -270,7 +270,7 @@ fn with_advice(error: ClientError) -> anyhow::Error {
         }
         ClientError::NoResponse { .. } => anyhow::Error::new(error).context(
             "the node did not send its whole ledger. Its log names the cause; for damaged files, \
-             see operate.md",
+             see repair.md",
         ),
         _ => error.into(),
     }
@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(no_quorum, format!("no quorum: {SERVER} may lack records"));
         let cause = TransportError::ResponseTimeout;
         let broken = advice(ClientError::NoResponse { server: SERVER.into(), cause });
-        assert!(broken.contains("operate.md") && broken.ends_with("timed out"), "{broken}");
+        assert!(broken.contains("repair.md") && broken.ends_with("timed out"), "{broken}");
         let denied = ClientError::rejected(SERVER, 403, None, b"no token");
         assert_eq!(advice(denied.clone()), denied.to_string());
     }

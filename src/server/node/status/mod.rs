@@ -314,7 +314,7 @@ impl StatusPublisher {
             let peers = diverged.iter().join(", ");
             let warning = format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all data \
-                 directories, and see \"Diverged ledgers\" in operate.md"
+                 directories, and see \"Diverged ledgers\" in repair.md"
             );
             warnings.set(DIVERGED_WARNING, warning);
         }

@@ -53,7 +53,7 @@ pub struct Timings {
     pub probe_timeout_ms: u64,
     /// Number of consecutive failed probes or connection attempts that declare the leader dead.
     pub probe_misses: u32,
-    /// Interval between reconnect attempts after the connection to the leader closes.
+    /// Delay before a failed connection attempt to the leader is replaced by a new one.
     pub reconnect_interval_ms: u64,
     /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
     pub suspicion_poll_ms: u64,
@@ -82,8 +82,7 @@ impl Timings {
         // A healthy Raft runtime responds in well under 1 ms, even on a saturated host.
         probe_timeout_ms: 50,
         probe_misses: 3,
-        // A refused connection proves that the process is not listening. The retries only rule out
-        // a transient failure.
+        // A refused connection proves that the process is not listening.
         reconnect_interval_ms: 1,
         // A polled voter may wait a third of this (83 ms) for its own failure detector, which can
         // fire up to 75 ms later than that of the polling node.

@@ -40,9 +40,8 @@ const FAST_REFUSALS_MAX: u32 = 12;
 /// After this many connection resets, the leader is dialled less often. An exiting process resets
 /// connections only briefly, so the leader is probably alive but at its connection limit.
 const FAST_RESETS_MAX: u32 = 100;
-/// A crash is confirmed with this many more dials than it needs refusals, because TCP resends a
-/// lost connection request only after a second. More would delay the refusals for the other
-/// followers.
+/// While a crash is being confirmed, this many more dials are under way than it needs refusals,
+/// because TCP resends a lost connection request only after a second.
 const SPARE_DIALS: usize = 1;
 /// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
 const OPEN_TIMEOUT_FACTOR: u32 = 10;
@@ -286,7 +285,7 @@ async fn run_watch(
     // The leader's incarnation on the first watch connection.
     let mut first_incarnation = None;
     let mut refusals = 0;
-    let mut resets = 0;
+    let mut failed_dials = 0;
     loop {
         let is_dead = ctx.suspicion.dead_leader() == Some(leader.raft_id);
         let is_confirming = opened && !is_dead && refusals < timings.probe_misses;
@@ -302,7 +301,7 @@ async fn run_watch(
                 attempts.clear();
                 opened = true;
                 refusals = 0;
-                resets = 0;
+                failed_dials = 0;
                 let incarnation = response.headers().get(INCARNATION).cloned();
                 let is_same_process =
                     *first_incarnation.get_or_insert(incarnation.clone()) == incarnation;
@@ -321,7 +320,7 @@ async fn run_watch(
             }
             Err(PeerError::Refused { .. }) => {
                 refusals += 1;
-                resets = 0;
+                failed_dials = 0;
                 Some(Event::Refused)
             }
             // A timeout is not evidence of a crash. The probe loop detects a hung leader.
@@ -334,7 +333,7 @@ async fn run_watch(
             }
             // A dying process may still accept a connection for a moment and then reset it.
             Err(_) => {
-                resets += 1;
+                failed_dials += 1;
                 None
             }
         };
@@ -355,7 +354,7 @@ async fn run_watch(
         } else if ctx.suspicion.dead_leader() == Some(leader.raft_id) {
             probe_interval
         } else {
-            redial_interval(timings, refusals, resets)
+            redial_interval(timings, refusals, failed_dials)
         };
         signals.backoff(delay, opened && (1..timings.probe_misses).contains(&refusals)).await;
     }
@@ -381,12 +380,12 @@ async fn read_keepalives(
 }
 
 /// Returns the delay before the next dial, given the number of refused and reset connections.
-fn redial_interval(timings: &Timings, refusals: u32, resets: u32) -> Duration {
+fn redial_interval(timings: &Timings, refusals: u32, failed_dials: u32) -> Duration {
     let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
-    if refusals >= FAST_REFUSALS_MAX || resets >= FAST_RESETS_MAX {
+    if refusals >= FAST_REFUSALS_MAX || failed_dials >= FAST_RESETS_MAX {
         // Back off: the leader is alive, but its listener is closed or at its connection limit.
         Duration::from_millis(timings.probe_interval_ms)
-    } else if resets > 0 && refusals == 0 {
+    } else if failed_dials > 0 && refusals == 0 {
         confirm_interval / RESET_REDIAL_FACTOR
     } else {
         // Keep dialling quickly: a delayed message from the dead leader restarts the refusal count.

@@ -6,8 +6,8 @@
 //! refused. If it hangs or is partitioned, probes time out. Raft's election timer covers all other
 //! failures.
 //!
-//! The input is the [`LeaderView`]. The output is an [`ElectionRequest`], once a quorum considers
-//! the leader dead. [`Suspicion`] is the local result, which the vote handler also reads. This
+//! The input is the [`LeaderView`]. The output is an [`ElectionRequest`], once a quorum has lost
+//! the leader. [`Suspicion`] is the local result, which the vote handler also reads. This
 //! module does not depend on Raft.
 
 mod driver;
@@ -37,7 +37,7 @@ use crate::observe::metrics::Metrics;
 use crate::peer::link::Links;
 use crate::view::LeaderView;
 
-/// A request to start an election, because a quorum considers `leader` dead.
+/// A request to start an election, because a quorum has lost `leader`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ElectionRequest {
     /// The leader that is considered dead.

@@ -5,8 +5,8 @@
 //! append, a probe response or a new watch connection resets the count. A leader whose process has
 //! restarted stays dead, because it leads again only in a later term.
 //!
-//! A crash first shows in reset connections, a round trip before the refusals. That is too little to
-//! declare the leader dead, because a proxy or a firewall can reset connections too.
+//! A crash first shows in reset connections, a round trip before the refusals. That is too little
+//! to declare the leader dead, because a proxy or a firewall can reset connections too.
 
 use stegcluster_platform::clock::Instant;
 
@@ -99,8 +99,8 @@ impl LivenessTracker {
         self.closed_at.is_some() || self.misses > 0
     }
 
-    /// Returns true if the watch connection has closed, several connections were reset, and the
-    /// leader has not been heard since.
+    /// Returns true if the watch connection has closed, several connections were reset, and no
+    /// probe or dial has shown since that the leader is alive.
     pub fn is_disconnected(&self) -> bool {
         self.closed_at.is_some() && self.resets >= RESETS_MIN
     }

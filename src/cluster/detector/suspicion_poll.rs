@@ -1,4 +1,4 @@
-//! The suspicion poll: checks whether the other voters also consider the leader dead.
+//! The suspicion poll: checks whether the other voters have lost the leader too.
 //!
 //! The detector starts an election only if this node has declared the leader dead, and a quorum has
 //! lost the same leader in the same term. To avoid split votes, the node with the most up-to-date
@@ -44,12 +44,13 @@ struct SuspicionPollRequest {
 #[derive(Debug, Serialize, Deserialize)]
 struct SuspicionPollResponse {
     me: RaftId,
+    /// The voter has declared the leader dead, or its connections to the leader were reset.
     dead: bool,
     last_log: LogPosition,
 }
 
 /// Adds the routes that other nodes' failure detectors call: `WATCH` streams keepalives, `PROBE`
-/// checks liveness, and `SUSPECT` asks whether this node also considers the leader dead.
+/// checks liveness, and `SUSPECT` asks whether this node has lost the leader too.
 pub fn mount(
     routes: &mut Routes,
     links: &Links,
@@ -179,7 +180,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
     if agreed < view.quorum_size() {
         tracing::debug!(
             leader = %leader_name, term = term.0, agreed,
-            "no quorum considers the leader dead; not campaigning"
+            "no quorum has lost the leader; not campaigning"
         );
         return;
     }

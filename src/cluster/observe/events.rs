@@ -44,7 +44,7 @@ pub enum EventKind {
         /// The number of the failed attempt, from 1.
         attempt: u32,
     },
-    /// A node starts an election, because a quorum considers the leader dead.
+    /// A node starts an election, because a quorum has lost the leader.
     Campaigning {
         /// The candidate.
         node: NodeName,

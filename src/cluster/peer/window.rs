@@ -27,6 +27,7 @@ const GROWTH_MAX: f64 = 8.0;
 /// Small messages are paced while acknowledgements take longer than this. Tuned on the drill with
 /// five laptops on the simulated hotspot, where they take 15 to 20 ms unless the radio is full.
 const UNPACED_DELAY_MAX: Duration = Duration::from_millis(20);
+/// Bounds the delay that pacing adds to a write.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// A message that the peer has not acknowledged yet.

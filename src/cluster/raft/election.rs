@@ -1,4 +1,4 @@
-//! Starts an election when the detector reports that a quorum considers the leader dead. Checks
+//! Starts an election when the detector reports that a quorum has lost the leader. Checks
 //! first that the report is still current, and tries again if the votes were split.
 
 use std::sync::Arc;
@@ -48,8 +48,8 @@ pub async fn run_campaigns(
         };
         tracing::warn!(
             term = campaign.term.0 + 1, leader = %campaign.leader_name,
-            "detected leader {} {finding}, triggering immediate election: a quorum considers the \
-             leader dead",
+            "detected leader {} {finding}, triggering immediate election: a quorum has lost the \
+             leader",
             campaign.leader_name
         );
         events.emit(campaign.term, EventKind::Campaigning { node: events.reporter().clone() });

@@ -153,11 +153,13 @@ fn receive(
 pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection> {
     let consensus =
         cell.get().ok_or_else(|| Rejection::unavailable("this node is still starting"))?;
-    // A node whose files are missing keeps running, but must not count as a voter.
-    match consensus.ctx.disk.failure() {
-        Some(cause) => Err(Rejection::unavailable(cause)),
-        None => Ok(consensus.clone()),
-    }
+    check_disk(consensus)?;
+    Ok(consensus.clone())
+}
+
+/// A node whose files are missing keeps running, but must not count as a voter.
+fn check_disk(consensus: &Consensus) -> Result<(), Rejection> {
+    consensus.ctx.disk.failure().map_or(Ok(()), |cause| Err(Rejection::unavailable(cause)))
 }
 
 fn mount_votes(
@@ -175,6 +177,8 @@ fn mount_votes(
             // This node may have agreed in the suspicion poll before its own detector was sure.
             let timeouts = Timeouts::derive(&consensus.ctx.timings, consensus.links().rto_max());
             suspicion.wait_for_verdict(timeouts.evidence_wait).await;
+            // The disk and the members may have changed during the wait.
+            check_disk(&consensus)?;
             check_sender(&consensus, &envelope.from, &rpc.vote)?;
         }
         // Ignore the old leader's lease only if this node's own detector considers this leader

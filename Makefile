@@ -53,7 +53,7 @@ uninstall: ## Remove what `make install` has copied to PREFIX; this deletes no d
 
 ## While you change the code
 
-BIOME_VERSION := 2.6.12
+BIOME_VERSION := 2.6.13
 
 check: ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
 	@$(SETUP) python alerts lints cargo-deny

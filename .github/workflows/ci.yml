@@ -37,7 +37,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The cluster tests create network and mount namespaces, and need an init to reap processes.
       options: --privileged --init
     steps:

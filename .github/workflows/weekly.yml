@@ -21,7 +21,7 @@ jobs:
           - sim STEGCLUSTER_SIM_MINUTES=60 STEGCLUSTER_SIM_FROM="$(date +%s)"
     runs-on: ubuntu-24.04
     timeout-minutes: 150
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: make ${{ matrix.arguments }}

@@ -28,7 +28,7 @@ set -eu
 project=$(cd "$(dirname "$0")/../.." && pwd)
 known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler wrk strace lints"
 # A newer version of a tool may need a newer Rust than ours.
-cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.154 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
+cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.155 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
 for tool in $cargo_tools; do known_groups="$known_groups ${tool%@*}"; done
 wanted_groups="$*"
 

@@ -7,7 +7,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chacha20poly1305::aead::AeadInPlace;
+use chacha20poly1305::aead::AeadInOut;
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::record::{KeyId, TIME_MS_MAX};
@@ -48,7 +48,7 @@ impl WatermarkKey {
     /// Generates a key with 244 random bits.
     pub fn generate() -> Self {
         let mut key = Self([0; STORED_BYTES]);
-        for half in key.0[..KEY_BYTES].chunks_exact_mut(KEY_BYTES / 2) {
+        for half in key.0[..KEY_BYTES].as_chunks_mut::<{ KEY_BYTES / 2 }>().0 {
             half.copy_from_slice(clock::uuid_v4().as_bytes());
         }
         key.0[KEY_BYTES..].copy_from_slice(&clock::unix_ms().to_be_bytes());
@@ -91,10 +91,10 @@ impl WatermarkKey {
         let mut sealed = Vec::with_capacity(NONCE_BYTES + STORED_BYTES + 16);
         sealed.extend_from_slice(clock::uuid_v4().as_bytes());
         sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
-        let nonce = *XNonce::from_slice(&sealed);
+        let nonce = XNonce::try_from(sealed.as_slice()).expect("only the nonce is there");
         let mut text = Zeroizing::new(self.0);
         let tag = cipher(secret)
-            .encrypt_in_place_detached(&nonce, &ids.0, text.as_mut_slice())
+            .encrypt_inout_detached(&nonce, &ids.0, text.as_mut_slice().into())
             .expect("a key is far shorter than the cipher's 256 GiB");
         sealed.extend_from_slice(text.as_slice());
         sealed.extend_from_slice(&tag);
@@ -104,12 +104,12 @@ impl WatermarkKey {
     /// Decrypts the result of [`Self::seal`]. Returns `None` for a wrong secret or corrupt input.
     fn open(sealed: &str, secret: &ClusterSecret, ids: &Digest) -> Option<Self> {
         let sealed = STANDARD.decode(sealed).ok()?;
-        let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
+        let (nonce, rest) = sealed.split_first_chunk::<NONCE_BYTES>()?;
         let (text, tag) = rest.split_at_checked(STORED_BYTES)?;
         let mut key = Self(text.try_into().ok()?);
         let tag: [u8; 16] = tag.try_into().ok()?;
         cipher(secret)
-            .decrypt_in_place_detached(XNonce::from_slice(nonce), &ids.0, &mut key.0, &tag.into())
+            .decrypt_inout_detached(nonce.into(), &ids.0, key.0.as_mut_slice().into(), &tag.into())
             .ok()?;
         Some(key)
     }
@@ -120,7 +120,7 @@ fn digest_ids(ids: &[KeyId]) -> Digest {
 }
 
 fn cipher(secret: &ClusterSecret) -> XChaCha20Poly1305 {
-    XChaCha20Poly1305::new(secret.derive(KDF_LABEL).as_slice().into())
+    XChaCha20Poly1305::new((&*secret.derive(KDF_LABEL)).into())
 }
 
 impl From<WatermarkKey> for String {

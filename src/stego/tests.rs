@@ -381,7 +381,8 @@ fn pixels_that_define_the_salt_do_not_change() {
         assert_eq!(stego.raster[..256 * 4], cover.raster[..256 * 4]);
         // The salt ignores alpha, so the payload survives removal of the alpha channel.
         let shape = Shape { alpha: false, ..stego.shape };
-        let raster = stego.raster.chunks_exact(4).flat_map(|pixel| pixel[..3].to_vec()).collect();
+        let raster =
+            stego.raster.as_chunks::<4>().0.iter().flat_map(|pixel| pixel[..3].to_vec()).collect();
         let opaque = file(&Image { shape, raster });
         assert_eq!(extract(&opaque, Some(&passphrase)), Ok(secret));
     }
@@ -698,11 +699,11 @@ fn text_on_a_flat_background_stays_small() {
 
     let mut page = image(400, 300, 3, false, 1);
     let glyph = noise(1, 15);
-    for cell in page.raster.chunks_exact_mut(48) {
+    for cell in page.raster.as_chunks_mut::<48>().0 {
         cell.fill(255);
         cell[..15].copy_from_slice(&glyph);
     }
-    page.raster.chunks_exact_mut(1200).step_by(2).for_each(|row| row.fill(255));
+    page.raster.as_chunks_mut::<1200>().0.iter_mut().step_by(2).for_each(|row| row.fill(255));
     let (cover, passphrase) = (file(&page), phrase("correct horse"));
     for passphrase in [None, Some(&passphrase)] {
         let ours = embed(&EmbedParams { passphrase, ..params(&cover, b"x", 1) }).unwrap().png;

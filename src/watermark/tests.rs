@@ -107,7 +107,7 @@ fn colour_channels_change_equally_and_alpha_is_unchanged() {
     let shape = Shape { colours: 3, alpha: true, ..Shape::grey(640, 480) };
     let out = apply(&grey, &Image { shape, raster: rgba.clone() });
     assert_ne!(out, rgba);
-    for (a, b) in rgba.chunks_exact(4).zip(out.chunks_exact(4)) {
+    for (a, b) in rgba.as_chunks::<4>().0.iter().zip(out.as_chunks::<4>().0) {
         let change: Vec<i32> =
             a.iter().zip(b).map(|(&a, &b)| i32::from(b) - i32::from(a)).collect();
         assert!(change[0] == change[1] && change[1] == change[2] && change[3] == 0);

@@ -350,15 +350,12 @@ fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
         })
         .collect();
     (0..3).for_each(|index| cluster.start(index));
-    for index in 0..2 {
+    for node in &cluster.nodes[..2] {
         let waits = poll(TIMEOUT, || {
-            cluster.nodes[index]
-                .log()
-                .contains("as soon as the other members have a quorum")
-                .then_some(())
+            node.log().contains("as soon as the other members have a quorum").then_some(())
         });
-        assert!(waits.is_some(), "{}", cluster.nodes[index].log());
-        assert!(cluster.nodes[index].client.status().is_none(), "a corrupt node must not serve");
+        assert!(waits.is_some(), "{}", node.log());
+        assert!(node.client.status().is_none(), "a corrupt node must not serve");
     }
     // The data directories are untouched, so repairing the files restores all records.
     for (index, (wal, bytes)) in saved.into_iter().enumerate() {

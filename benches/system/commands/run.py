@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Times each feature beside its baseline, and prints a Markdown table with the worst ratio first.
 
-`make bench-commands` runs this with its Python. docs/benchmarks.md describes the method. It needs Linux, curl, Node 20,
+`make bench-commands` runs this with its Python. docs/benchmarks.md describes the method. It needs Linux, curl, Node 26,
 steghide, and the programs of libjpeg-turbo, libheif, libwebp and libjxl.
 """
 

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};

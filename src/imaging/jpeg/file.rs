@@ -300,7 +300,7 @@ impl<'a> Parser<'a> {
         }
 
         let mut components = Vec::new();
-        for entry in list.chunks_exact(2) {
+        for entry in list.as_chunks::<2>().0 {
             let index = frame.component_index(entry[0]).ok_or(INVALID)?;
             let known_bits =
                 if high_bit == 0 || !frame.progressive { None } else { Some(high_bit) };

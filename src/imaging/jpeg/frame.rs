@@ -148,7 +148,7 @@ impl FrameHeader {
         let sampling = |entry: &[u8]| (usize::from(entry[1] >> 4), usize::from(entry[1] & 15));
         let mut h_max = 1;
         let mut v_max = 1;
-        for entry in list.chunks_exact(3) {
+        for entry in list.as_chunks::<3>().0 {
             let (h, v) = sampling(entry);
             if !(1..=4).contains(&h) || !(1..=4).contains(&v) || entry[2] > 3 {
                 return Err(INVALID);
@@ -158,7 +158,7 @@ impl FrameHeader {
         }
         let width_px = usize::from(width);
         let height_px = usize::from(height);
-        let component = |entry: &[u8]| {
+        let component = |entry: &[u8; 3]| {
             let (h_factor, v_factor) = sampling(entry);
             let width = (width_px * h_factor).div_ceil(h_max);
             let height = (height_px * v_factor).div_ceil(v_max);
@@ -177,7 +177,7 @@ impl FrameHeader {
             width,
             height,
             progressive,
-            components: list.chunks_exact(3).map(component).collect(),
+            components: list.as_chunks::<3>().0.iter().map(component).collect(),
             mcus_wide: width_px.div_ceil(h_max * 8),
             mcus_high: height_px.div_ceil(v_max * 8),
         })

@@ -61,7 +61,7 @@ pub(super) fn matches_colour_space(profile: &[u8], is_grey: bool) -> bool {
 
 /// Returns the data of the tag with this signature.
 pub(super) fn tag_data<'a>(profile: &'a [u8], signature: &[u8; 4]) -> Option<&'a [u8]> {
-    let table = profile.get(HEADER_BYTES + 4..)?.chunks_exact(ENTRY_BYTES);
+    let table = profile.get(HEADER_BYTES + 4..)?.as_chunks::<ENTRY_BYTES>().0.iter();
     let mut entries = table.take(be32(profile, HEADER_BYTES)?);
     let entry = entries.find(|entry| entry.starts_with(signature))?;
     profile.get(be32(entry, 4)?..)?.get(..be32(entry, 8)?)
@@ -88,7 +88,8 @@ pub(super) fn anonymous(profile: &[u8]) -> Option<Vec<u8>> {
     if name(profile).is_some_and(|name| is_common_name(&name)) {
         return None;
     }
-    let table = profile.get(HEADER_BYTES + 4..).unwrap_or_default().chunks_exact(ENTRY_BYTES);
+    let table =
+        profile.get(HEADER_BYTES + 4..).unwrap_or_default().as_chunks::<ENTRY_BYTES>().0.iter();
     let entries = table.take(be32(profile, HEADER_BYTES).unwrap_or(0));
     let kept = entries.filter(|entry| COLOUR_TAGS.iter().any(|tag| entry.starts_with(tag)));
     // Tags may share their data, so each keeps its place, shifted by the entry of the new name.

@@ -134,7 +134,7 @@ impl Fleet {
             FleetKind::Shared { .. } => default_ports(nodes).or_else(|_| free_ports(2 * nodes)),
         };
         let ports = ports.map_err(FleetError::Ports)?;
-        let node = |(index, ports): (usize, &[u16])| {
+        let node = |(index, ports): (usize, &[u16; 2])| {
             let name = format!("n{}", index + 1);
             let address = format!("127.0.0.1:{}", ports[0]);
             FleetNode {
@@ -145,7 +145,7 @@ impl Fleet {
                 process: None,
             }
         };
-        let nodes: Vec<FleetNode> = ports.chunks_exact(2).enumerate().map(node).collect();
+        let nodes: Vec<FleetNode> = ports.as_chunks::<2>().0.iter().enumerate().map(node).collect();
         let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
             .expect("there is at least one node");
         let client = Client::new(servers, RetryPolicy::default(), stop.clone());

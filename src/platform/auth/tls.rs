@@ -124,6 +124,7 @@ fn read_pem(file: &Path) -> Result<Zeroizing<String>, CredentialError> {
     })
 }
 
+#[expect(deprecated, reason = "the other provider, aws-lc-rs, is a large C library to compile")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, ParsingOptions, Question, RCODE, TYPE};
 
 use super::own_address::{self, unspecified_like};
 use crate::clock;
@@ -129,7 +129,8 @@ fn query(server: SocketAddr, name: &str, kind: TYPE, timeout: Duration) -> io::R
         let received = socket.set_read_timeout(Some(left)).and_then(|()| socket.recv(&mut buffer));
         let length =
             received.map_err(|_| io::Error::other(format!("{server} does not respond")))?;
-        if let Ok(response) = Packet::parse(&buffer[..length])
+        let options = ParsingOptions::default().mdns(server.ip().is_multicast());
+        if let Ok(response) = Packet::parse_with(&buffer[..length], options)
             && response.id() == id
             && response.has_flags(PacketFlag::RESPONSE)
         {

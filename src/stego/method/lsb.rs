@@ -188,7 +188,7 @@ fn load(payload: &[u8]) -> u64 {
 fn scatter_by<const BITS: usize>(carriers: &mut [u8], payload: &[u8]) {
     let (chunks, rest) = payload.split_at(payload.len() / BITS * BITS);
     let (groups, last) = carriers.split_at_mut(chunks.len() / BITS * 8);
-    for (chunk, group) in chunks.chunks_exact(BITS).zip(groups.chunks_exact_mut(8)) {
+    for (chunk, group) in chunks.as_chunks::<BITS>().0.iter().zip(groups.as_chunks_mut::<8>().0) {
         let bits = deposit_bits::<BITS>(load(chunk));
         let mut word = [0; 8];
         word.copy_from_slice(group);
@@ -208,7 +208,8 @@ fn gather_by<const BITS: usize>(carriers: &[u8], payload: &mut [u8]) {
     let whole = payload.len() / BITS;
     let (chunks, rest) = payload.split_at_mut(whole * BITS);
     let (groups, last) = carriers.split_at(whole * 8);
-    for (chunk, group) in chunks.chunks_exact_mut(BITS).zip(groups.chunks_exact(8)) {
+    for (chunk, group) in chunks.as_chunks_mut::<BITS>().0.iter_mut().zip(groups.as_chunks::<8>().0)
+    {
         let mut word = [0; 8];
         word.copy_from_slice(group);
         let bits = extract_bits::<BITS>(u64::from_be_bytes(word)).to_be_bytes();

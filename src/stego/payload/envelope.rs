@@ -6,8 +6,8 @@
 //! keyed hash of the plaintext (a synthetic IV, as in RFC 5297), so different secrets never share a
 //! nonce.
 
-use chacha20poly1305::aead::AeadInPlace;
-use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::aead::AeadInOut;
+use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use stegcluster_types::Method;
@@ -161,14 +161,15 @@ pub(crate) fn open_body(master: &MasterKey, head: &Head, mut body: Vec<u8>) -> R
 }
 
 fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Tag {
-    XChaCha20Poly1305::new(key.as_slice().into())
-        .encrypt_in_place_detached(XNonce::from_slice(nonce), aad, text)
+    XChaCha20Poly1305::new((&**key).into())
+        .encrypt_inout_detached(nonce.into(), aad, text.into())
         .expect("a secret is far shorter than the cipher's 256 GiB")
 }
 
 fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &[u8]) -> Result<()> {
-    XChaCha20Poly1305::new(key.as_slice().into())
-        .decrypt_in_place_detached(XNonce::from_slice(nonce), aad, text, Tag::from_slice(tag))
+    let tag = Tag::try_from(tag).map_err(|_| StegoError::NoPayload)?;
+    XChaCha20Poly1305::new((&**key).into())
+        .decrypt_inout_detached(nonce.into(), aad, text.into(), &tag)
         .map_err(|_| StegoError::NoPayload)
 }
 
@@ -188,7 +189,7 @@ pub(crate) fn is_mac(tag: &[u8; TAG_BYTES], key: &Key, parts: &[&[u8]]) -> bool 
 }
 
 fn hmac(key: &Key, parts: &[&[u8]]) -> Hmac<Sha256> {
-    let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(key.as_slice())
+    let mut mac = Hmac::<Sha256>::new_from_slice(key.as_slice())
         .expect("HMAC takes keys of any length (RFC 2104)");
     for part in parts {
         mac.update(&(part.len() as u64).to_be_bytes());

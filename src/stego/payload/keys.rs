@@ -111,7 +111,7 @@ pub(crate) struct Keystream {
 
 impl Keystream {
     pub fn new(key: &Key) -> Self {
-        let cipher = ChaCha20::new(key.as_slice().into(), &[0; 12].into());
+        let cipher = ChaCha20::new((&**key).into(), &[0; 12].into());
         let block = Zeroizing::new([0; 1024]);
         let words = Zeroizing::new([0; 256]);
         Self { cipher, block, words, pos: 256 }

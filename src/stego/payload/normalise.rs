@@ -1,7 +1,7 @@
 //! Turns a passphrase or a key file into the text from which keys are derived, so that the editor
 //! and the keyboard do not matter. `docs/format.md` has the rules. Begin with [`normalise`].
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 use stegcluster_types::Digest;
 use unicode_normalization::UnicodeNormalization as _;

@@ -92,7 +92,7 @@ impl LogPolarCorrelator {
         let mut rows = vec![Complex32::ZERO; count * COLUMNS];
         let mut row = self.row_fft.make_input_vec();
         let mut scratch = self.row_fft.make_scratch_vec();
-        for (y, out) in rows.chunks_exact_mut(COLUMNS).enumerate() {
+        for (y, out) in rows.as_chunks_mut::<COLUMNS>().0.iter_mut().enumerate() {
             write_row(y, &mut row);
             // Cannot fail: all lengths are those of the plan.
             let _ = self.row_fft.process_with_scratch(&mut row, out, &mut scratch);
@@ -107,7 +107,7 @@ impl LogPolarCorrelator {
         let mut scratch = vec![Complex32::ZERO; self.column_fft.get_inplace_scratch_len()];
         for x in 0..COLUMNS {
             let (used, padding) = column.split_at_mut(rows.len() / COLUMNS);
-            used.iter_mut().zip(rows.chunks_exact(COLUMNS)).for_each(|(v, row)| *v = row[x]);
+            used.iter_mut().zip(rows.as_chunks::<COLUMNS>().0).for_each(|(v, row)| *v = row[x]);
             padding.fill(Complex32::ZERO);
             self.column_fft.process_with_scratch(&mut column, &mut scratch);
             visit(x, &column);
@@ -159,7 +159,9 @@ impl LogPolarCorrelator {
                     *out = v * sign;
                 }
                 self.column_ifft.process_with_scratch(&mut product, &mut scratch);
-                for (row, shift) in result.chunks_exact_mut(COLUMNS).zip(shifts.clone()) {
+                for (row, shift) in
+                    result.as_chunks_mut::<COLUMNS>().0.iter_mut().zip(shifts.clone())
+                {
                     row[x] = product[shift.rem_euclid(ROWS as i32) as usize];
                 }
             }
@@ -178,7 +180,7 @@ impl LogPolarCorrelator {
         let mut scores = Vec::with_capacity(rows.len() / COLUMNS * ANGLES);
         let mut out = self.row_ifft.make_output_vec();
         let mut scratch = self.row_ifft.make_scratch_vec();
-        for (shift, row) in (low..).zip(rows.chunks_exact_mut(COLUMNS)) {
+        for (shift, row) in (low..).zip(rows.as_chunks_mut::<COLUMNS>().0) {
             row[0].im = 0.0;
             row[COLUMNS - 1].im = 0.0;
             // Cannot fail: the DC and Nyquist bins were made real above.
@@ -220,7 +222,8 @@ fn pick_peaks(scores: &mut [f32], count: usize) -> Vec<Peak> {
     const RADIUS: usize = 3;
     let rows = scores.len() / ANGLES;
     let row_max = |row: &[f32]| row.iter().fold(f32::MIN, |m, &v| m.max(v));
-    let mut maxima: Vec<f32> = scores.chunks_exact(ANGLES).map(row_max).collect();
+    let mut maxima: Vec<f32> =
+        scores.as_chunks::<ANGLES>().0.iter().map(|row| row_max(row)).collect();
     let mut peaks = Vec::new();
     for _ in 0..count {
         let Some((row, &top)) = maxima.iter().enumerate().max_by(|a, b| a.1.total_cmp(b.1)) else {

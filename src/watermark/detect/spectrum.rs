@@ -80,7 +80,7 @@ impl Spectrum {
             if row_fft.process_with_scratch(&mut row, &mut out, &mut scratch).is_ok() {
                 // Each block of columns first holds its part of all rows, in row-major order.
                 for (block, part) in
-                    values.chunks_exact_mut(BLOCK * ny).zip(out.chunks_exact(BLOCK))
+                    values.chunks_exact_mut(BLOCK * ny).zip(out.as_chunks::<BLOCK>().0)
                 {
                     block[y * BLOCK..][..BLOCK].copy_from_slice(part);
                 }
@@ -96,14 +96,14 @@ impl Spectrum {
             rows.copy_from_slice(stored);
             stored.fill(Complex32::ZERO);
             for (x, column) in target.chunks_exact_mut(ny).enumerate() {
-                for (y, row) in rows.chunks_exact(BLOCK).enumerate() {
+                for (y, row) in rows.as_chunks::<BLOCK>().0.iter().enumerate() {
                     column[if y < half { ny + y - half } else { y - half }] = row[x];
                 }
             }
             column_fft.process_with_scratch(target, &mut scratch);
             let noise = noise.row_mut(block);
             for column in target.chunks_exact(ny) {
-                for (sum, cells) in noise.iter_mut().zip(column.chunks_exact(BLOCK)) {
+                for (sum, cells) in noise.iter_mut().zip(column.as_chunks::<BLOCK>().0) {
                     *sum += cells.iter().map(|v| v.norm_sqr()).sum::<f32>();
                 }
             }

@@ -166,7 +166,7 @@ impl Aligner {
         let mut columns = [Complex32::ZERO; 8 * N];
         for x in (0..N).step_by(8) {
             columns.fill(Complex32::ZERO);
-            for (y, row) in grid.chunks_exact(N).enumerate() {
+            for (y, row) in grid.as_chunks::<N>().0.iter().enumerate() {
                 let y = column(y as i32 - K_MAX);
                 row[x..x + 8].iter().enumerate().for_each(|(i, &v)| columns[i * N + y] = v);
             }

@@ -81,9 +81,9 @@ impl PolarCode {
     pub fn decode(&self, llr: &[f32; CODE_BITS]) -> Option<u64> {
         let mut paths = vec![Box::new(DecoderPath::new())];
         let mut forks = Vec::with_capacity(2 * LIST_SIZE);
-        for i in 0..CODE_BITS {
+        for (i, &is_info) in self.is_info.iter().enumerate() {
             paths.iter_mut().for_each(|path| path.compute_llr(i, llr));
-            if !self.is_info[i] {
+            if !is_info {
                 for path in &mut paths {
                     path.metric += (-path.soft[1]).max(0.0);
                     path.decide(i, 0);

@@ -135,15 +135,16 @@ impl FoldedSpectrum {
         }
         let horizontal: Vec<_> = splits(residual.width, units_per_pixel[0]).collect();
         let mut tile = vec![Complex32::ZERO; PERIOD * PERIOD];
-        for (tile, row) in tile.chunks_exact_mut(PERIOD).zip(rows.rows()) {
+        for (tile, row) in tile.as_chunks_mut::<PERIOD>().0.iter_mut().zip(rows.rows()) {
             for (&v, split) in row.iter().zip(&horizontal) {
                 tile[split.first].re += (1.0 - split.weight) * v;
                 tile[split.second].re += split.weight * v;
             }
         }
         fft.process(&mut tile);
-        let mut columns: Vec<Complex32> =
-            (0..PERIOD).flat_map(|x| tile.chunks_exact(PERIOD).map(move |row| row[x])).collect();
+        let mut columns: Vec<Complex32> = (0..PERIOD)
+            .flat_map(|x| tile.as_chunks::<PERIOD>().0.iter().map(move |row| row[x]))
+            .collect();
         fft.process(&mut columns);
         Self(columns)
     }

@@ -5,7 +5,7 @@
 use std::f64::consts::TAU;
 use std::sync::Arc;
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use sha2::Sha256;
 use stegcluster_fft::{self as fft, Complex32, Fft, FftDirection};
 
@@ -131,7 +131,7 @@ impl Pattern {
         let mut columns = vec![Complex32::ZERO; BATCH_COLUMNS / 2 * TILE];
         for x in (0..TILE).step_by(BATCH_COLUMNS) {
             columns.fill(Complex32::ZERO);
-            for (ky, row) in spectrum.chunks_exact(TILE).enumerate() {
+            for (ky, row) in spectrum.as_chunks::<TILE>().0.iter().enumerate() {
                 for (i, pair) in row[x..x + BATCH_COLUMNS].as_chunks::<2>().0.iter().enumerate() {
                     let a = pair[0] * 0.5;
                     let b = pair[1] * 0.5;

@@ -216,7 +216,9 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let mut best = CellRectangle::default();
         for top in 0..COVERAGE_CELLS {
             let mut columns = [0; COVERAGE_CELLS];
-            for (bottom, row) in self.explained.chunks_exact(COVERAGE_CELLS).enumerate().skip(top) {
+            for (bottom, row) in
+                self.explained.as_chunks::<COVERAGE_CELLS>().0.iter().enumerate().skip(top)
+            {
                 let mut current =
                     CellRectangle { top, bottom: bottom + 1, ..CellRectangle::default() };
                 for (x, (column, &fit)) in columns.iter_mut().zip(row).enumerate() {

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
 # With a second argument, the reader's HTML file, it tests that instead. This also needs Firefox (or
-# FIREFOX=/path/to/it), and Node 20.15 or newer.
+# FIREFOX=/path/to/it).
 #
-# Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The
+# Needs Node 26 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The
 # first run also needs the network, to download the two packages in package-lock.json. If something
 # is missing, the tests are skipped.
 set -eu
@@ -18,8 +18,8 @@ cd "$(dirname "$0")"
 have() { command -v "$1" >/dev/null 2>&1; }
 
 [ -x "$binary" ] || { echo "browser tests: there is no $binary; cargo build builds it" >&2; exit 1; }
-have node || skip e2e/browser 'There is no node (Debian: apt-get install nodejs npm chromium).'
-[ "$(node -p 'process.versions.node.split(".")[0]')" -ge 18 ] || skip e2e/browser "Node 18 or newer is needed, this is $(node --version)."
+have node || skip e2e/browser 'There is no node; install Node 26 or newer from https://nodejs.org.'
+[ "$(node -p 'process.versions.node.split(".")[0]')" -ge 26 ] || skip e2e/browser "Node 26 or newer is needed, this is $(node --version)."
 
 chromium=${CHROMIUM:-}
 for name in chromium chromium-browser google-chrome-stable google-chrome; do

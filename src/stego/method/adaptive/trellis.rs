@@ -254,8 +254,7 @@ fn process_block<E: LaneOps>(
 ) {
     // Process two columns at a time, because loading the states takes longer than the arithmetic.
     let mut mask = 1;
-    for (pair, codes) in costs.chunks_exact(2).zip(codes.chunks_exact(2)) {
-        let codes = [codes[0], codes[1]];
+    for (pair, &codes) in costs.as_chunks::<2>().0.iter().zip(codes.as_chunks::<2>().0) {
         let costs = [ops.load(&pair[0]), ops.load(&pair[1])];
         let masks = [ops.splat(mask), ops.splat(mask << 1)];
         if mask == 1 {
@@ -320,7 +319,7 @@ fn two_columns<E: LaneOps, const FIRST: bool>(
     // Visit each pair `(a, a ^ delta)` once: build `a` by inserting a 0 into `index` at the lowest
     // set bit of `delta`. The codes differ, so `delta` is never 0.
     let delta = usize::from(codes[0] ^ codes[1]) % HALF;
-    let low_mask = (delta & delta.wrapping_neg()).wrapping_sub(1);
+    let low_mask = delta.isolate_lowest_one().wrapping_sub(1);
     for index in 0..HALF / 2 {
         let a = ((index & low_mask) | (index & !low_mask) << 1) % HALF;
         let b = (a ^ delta) % HALF;

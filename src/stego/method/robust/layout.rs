@@ -183,7 +183,7 @@ pub(super) fn open(master: &MasterKey, head: &Head, body: &[u8]) -> Option<(Vec<
 
 fn apply_cipher(master: &MasterKey, tag: &[u8; TAG_BYTES], text: &mut [u8]) {
     let key = master.expand(b"robust cipher", tag);
-    ChaCha20::new(key.as_slice().into(), &[0; 12].into()).apply_keystream(text);
+    ChaCha20::new((&*key).into(), &[0; 12].into()).apply_keystream(text);
 }
 
 /// Returns `cos(2 * pi * turns)` with an error below 0.001, and with the same result on every CPU.

@@ -9,13 +9,13 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use generator::{Generator, Gn, co_yield_with};
+use generator::{Gn, StaticGenerator, co_yield_with};
 use parking_lot::Mutex;
 
 /// Stack size of a simulated thread. Only touched pages use memory.
 const STACK_BYTES: usize = 1024 * 1024;
 
-type Stack = Generator<'static, (), ()>;
+type Stack = StaticGenerator<(), ()>;
 
 thread_local! {
     /// Wakes the task that runs the current simulated thread.
@@ -47,12 +47,7 @@ where
             stack.init_code(work);
             stack
         }
-        None => {
-            let mut stack = Gn::<()>::new_opt(STACK_BYTES / size_of::<usize>(), work);
-            // Mark the generator as a coroutine, so that it may yield anywhere.
-            stack.set_local_data(std::ptr::dangling_mut());
-            stack
-        }
+        None => Gn::<()>::new_coroutine(STACK_BYTES / size_of::<usize>(), work),
     };
     Thread { stack: Some(stack), returned }
 }

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     fn id_of(key: &str) -> Option<String> {
-        let header = (IDEMPOTENCY_KEY.parse().unwrap(), key.parse().unwrap());
+        let header = (IDEMPOTENCY_KEY.parse().unwrap(), key.as_bytes().try_into().unwrap());
         Some(record_id(&HeaderMap::from_iter([header])).ok()??.to_string())
     }
 

@@ -12,8 +12,7 @@
 //! - `until`: repeat the block until it prints the content of the next `text` block.
 //! - `diagnoses`: `status` may exit with 5, because there is no quorum.
 //!
-//! In a `text` block, a line `…` stands for any lines. Of a block `text begins`, only the first
-//! line must match.
+//! In a `text` block, a line `…` stands for any lines.
 //!
 //! All commands on one machine share variables, functions and the current directory, as in one
 //! terminal.
@@ -61,10 +60,7 @@ fn masked(text: &str) -> Vec<String> {
 }
 
 fn output_matches(block: &Block, stdout: &str) -> bool {
-    let page = match block.text.split_once('\n') {
-        Some((first, _)) if block.is("begins") => &format!("{first}\n…"),
-        _ => &block.text,
-    };
+    let page = &block.text;
     let exact = EXACT_OUTPUT.iter().filter(|part| page.contains(*part));
     lines_match(&masked(page), &masked(stdout)) && exact.into_iter().all(|it| stdout.contains(it))
 }
@@ -163,8 +159,7 @@ fn assert_no_warning(text: &str) {
 
 /// Returns the `sh` blocks that name a machine.
 fn examples(blocks: &[Block]) -> impl Iterator<Item = Example<'_>> {
-    let is_output =
-        |block: &&Block| block.language == "text" && (block.words.is_empty() || block.is("begins"));
+    let is_output = |block: &&Block| block.language == "text" && block.words.is_empty();
     let runnable = blocks.iter().enumerate();
     let runnable = runnable.filter(|(_, block)| block.language == "sh" && !block.words.is_empty());
     runnable.map(move |(index, commands)| Example {
@@ -173,16 +168,19 @@ fn examples(blocks: &[Block]) -> impl Iterator<Item = Example<'_>> {
     })
 }
 
-/// Runs the examples in `text`, of which there must be some.
-fn run_examples(machines: &mut Machines, text: &str) {
-    let blocks = match static_binary() {
-        Some(_) => blocks(text),
+/// Adapts the commands in `text` to the binary under test.
+fn for_this_build(text: &str) -> String {
+    match static_binary() {
+        Some(_) => text.to_owned(),
         // A development build cannot be installed on other machines. It also needs a minute for
         // the whole load, which `deployment_guide` already sends.
-        None => {
-            blocks(&text.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"))
-        }
-    };
+        None => text.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"),
+    }
+}
+
+/// Runs the examples in `text`, of which there must be some.
+fn run_examples(machines: &mut Machines, text: &str) {
+    let blocks = blocks(&for_this_build(text));
     assert!(examples(&blocks).next().is_some(), "no example in {text}");
     let mut load = None;
     for example in examples(&blocks) {
@@ -232,30 +230,45 @@ fn move_to_another_network(machines: &mut Machines) {
 /// A new section with commands needs a test below.
 #[test]
 fn every_block_is_run() {
-    let readme = ["Five commands", "Three laptops", "Trace a leak", "Hide a file"];
-    let cluster = [
-        "Three laptops",
-        "Invite laptops",
-        "The next day",
-        "New addresses",
-        "The guide's four tests",
-    ];
-    for (page, titles) in [(README, &readme[..]), (CLUSTER, &cluster[..])] {
+    let readme = ["Trace a leak", "Hide a file"];
+    let cluster =
+        ["Three laptops", "Test the failover", "Invite laptops", "The next day", "New addresses"];
+    // The README's four commands have no tag.
+    for (page, titles, untagged) in [(README, &readme[..], 1), (CLUSTER, &cluster[..], 0)] {
         let tested = titles.iter().map(|title| examples(&blocks(section(page, title))).count());
         let is_for_us = |block: &&Block| block.language == "sh" && !block.text.starts_with("make ");
-        assert_eq!(tested.sum::<usize>(), blocks(page).iter().filter(is_for_us).count());
+        assert_eq!(tested.sum::<usize>() + untagged, blocks(page).iter().filter(is_for_us).count());
     }
+}
+
+/// Returns the README's commands `serve`, `status`, `bench` and `failover-drill`.
+fn four_commands() -> [String; 4] {
+    let text = for_this_build(&blocks(README)[1].text);
+    text.lines().map(str::to_owned).collect::<Vec<_>>().try_into().unwrap()
+}
+
+/// Runs the README's commands after `serve`.
+fn check_load_and_drill(machines: &Machines, machine: &str) {
+    let [_, status, bench, drill] = four_commands();
+    machines.wait(machine, &status, 0, &["healthy: ", "can lose 1 more"]);
+    assert_no_warning(&machines.check(machine, &bench, 0, &["failed 0 "]));
+    assert_no_warning(&machines.check(machine, &drill, 0, &["PASS: 5/5", "lost 0,"]));
 }
 
 #[test]
 fn readme_works_on_one_machine() {
     on_machines(1, &[], |machines| {
         link_assets(machines);
-        for title in ["Trace a leak", "Five commands", "Hide a file"] {
+        let serve = "stegcluster serve --local 3";
+        assert!(README.contains(serve));
+        machines.start_node("n1", serve);
+        check_load_and_drill(machines, "n1");
+        for title in ["Trace a leak", "Hide a file"] {
             run_examples(machines, section(README, title));
         }
         assert!(machines.stop_nodes("n1"));
         assert_no_warning(&machines.logs());
+        machines.check("n1", "stegcluster trace try/leak.jpg", 0, &["the copy made for Ida"]);
     });
 }
 
@@ -263,17 +276,19 @@ fn readme_works_on_one_machine() {
 fn readme_works_on_three_laptops_and_traces_the_next_day() {
     on_machines(3, &[], |machines| {
         link_assets(machines);
-        let laptops = section(README, "Three laptops");
-        run_examples(machines, laptops);
-        machines.check("n2", "stegcluster failover-drill --iterations 5", 0, &["PASS: 5/5"]);
+        let [serve, ..] = four_commands();
+        let start = |machines: &mut Machines, line: &str| {
+            for machine in FOUNDERS {
+                machines.start_node(machine, &line.replace("--id n1", &format!("--id {machine}")));
+            }
+            machines.wait_formed();
+        };
+        start(machines, &serve);
+        check_load_and_drill(machines, "n2");
         run_examples(machines, section(README, "Trace a leak"));
 
         move_to_another_network(machines);
-        let lines = blocks(laptops)[0].text.replace("10.0.0.", "192.168.43.1");
-        for (machine, line) in FOUNDERS.iter().zip(lines.lines()) {
-            machines.start_node(machine, line);
-        }
-        machines.wait_formed();
+        start(machines, &serve.replace("10.0.0.", "192.168.43.1"));
         assert_eq!(machines.wait_healthy("n1").warnings, [""; 0]);
         machines.check("n1", "stegcluster trace try/leak.jpg", 0, &["the copy made for Ida"]);
     });
@@ -317,7 +332,8 @@ fn invited_laptops_form_a_cluster_without_a_warning() {
 #[test]
 fn four_tests_work_as_documented() {
     on_machines(3, &[], |machines| {
-        run_examples(machines, section(CLUSTER, "The guide's four tests"));
+        run_examples(machines, section(CLUSTER, "Three laptops"));
+        run_examples(machines, section(CLUSTER, "Test the failover"));
         assert!(machines.home("n2").join("drill.html").exists());
     });
 }

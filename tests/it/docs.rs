@@ -222,8 +222,6 @@ fn every_command_in_the_pages_parses() {
         errors.extend(error.map(|error| format!("{}: {error}", name(page))));
     };
     for (path, page) in pages() {
-        // The changelog describes each past release with the commands of that time.
-        let page = page.split("\n## [").next().unwrap().to_owned();
         let mut variables = BTreeMap::new();
         let indented = sources(&page, |tag| *tag == Tag::CodeBlock(CodeBlockKind::Indented))
             .flat_map(str::lines);

@@ -41,6 +41,6 @@ pub struct TrafficDelta {
     /// Messages rejected by the peer or its host. They may have been sent before the previous
     /// event.
     pub rejected: u64,
-    /// Positive responses: granted votes, and agreements that the leader is dead.
+    /// Positive responses: granted votes, and agreements that the leader is lost.
     pub granted: u64,
 }

@@ -55,7 +55,7 @@ pub struct Timings {
     pub probe_misses: u32,
     /// Delay before a failed connection attempt to the leader is replaced by a new one.
     pub reconnect_interval_ms: u64,
-    /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
+    /// Timeout of the suspicion poll, which asks the other voters whether they have lost the leader.
     pub suspicion_poll_ms: u64,
     /// A candidate delays its election by this much for each candidate that ranks above it.
     /// Candidates rank by most up-to-date log, then by lowest Raft id.

@@ -100,7 +100,7 @@ pub enum Fact {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageKind {
-    /// Recorded only if the receiver agrees that the leader is dead.
+    /// Recorded only if the receiver agrees that the leader is lost.
     SuspicionPoll,
     /// Recorded only by the successor.
     Transfer,

@@ -37,9 +37,9 @@ const LAG_MAX: Duration = Duration::from_millis(25);
 const RESET_REDIAL_FACTOR: u32 = 5;
 /// After this many refused connections, the leader is dialled less often.
 const FAST_REFUSALS_MAX: u32 = 12;
-/// After this many connection resets, the leader is dialled less often. An exiting process resets
+/// After this many other failed dials, the leader is dialled less often. An exiting process resets
 /// connections only briefly, so the leader is probably alive but at its connection limit.
-const FAST_RESETS_MAX: u32 = 100;
+const FAST_FAILED_DIALS_MAX: u32 = 100;
 /// While a crash is being confirmed, this many more dials are under way than it needs refusals,
 /// because TCP resends a lost connection request only after a second.
 const SPARE_DIALS: usize = 1;
@@ -379,10 +379,10 @@ async fn read_keepalives(
     }
 }
 
-/// Returns the delay before the next dial, given the number of refused and reset connections.
+/// Returns the delay before the next dial, given the number of refused and otherwise failed dials.
 fn redial_interval(timings: &Timings, refusals: u32, failed_dials: u32) -> Duration {
     let confirm_interval = Duration::from_millis(timings.reconnect_interval_ms);
-    if refusals >= FAST_REFUSALS_MAX || failed_dials >= FAST_RESETS_MAX {
+    if refusals >= FAST_REFUSALS_MAX || failed_dials >= FAST_FAILED_DIALS_MAX {
         // Back off: the leader is alive, but its listener is closed or at its connection limit.
         Duration::from_millis(timings.probe_interval_ms)
     } else if failed_dials > 0 && refusals == 0 {

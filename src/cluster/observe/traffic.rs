@@ -43,7 +43,7 @@ pub enum RpcEvent {
     Rejected,
     /// The request timed out, or the response was invalid.
     Lost,
-    /// The response was positive: a granted vote, or agreement that the leader is dead.
+    /// The response was positive: a granted vote, or agreement that the leader is lost.
     Granted,
 }
 

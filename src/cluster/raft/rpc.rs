@@ -157,7 +157,7 @@ pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection
     Ok(consensus.clone())
 }
 
-/// A node whose files are missing keeps running, but must not count as a voter.
+/// Fails if the node's files are missing. Such a node keeps running, but must not count as a voter.
 fn check_disk(consensus: &Consensus) -> Result<(), Rejection> {
     consensus.ctx.disk.failure().map_or(Ok(()), |cause| Err(Rejection::unavailable(cause)))
 }

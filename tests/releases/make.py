@@ -5,19 +5,19 @@
 
 Run it once for each release, and never change its files afterwards. tests/cluster/releases.rs reads them.
 
-    data.tar.gz     the data directories of three nodes after SIGKILL
-    backup.jsonl    a backup of their ledger; cluster.secret opens its keys
+    data.tar.gz     the data directories of three nodes after SIGKILL; from 0.8.0 on with their references
+    backup.jsonl    a backup of their ledger; up to 0.7.0, its keys need cluster.secret
     original.jpg    the image that was marked
     copies/         NAME.jpg is the copy for NAME
     stego/          images that hold secret.txt; those named keyed-* need passphrase.txt
 
 From 0.7.0 on, also:
 
-    originals.list  the list of originals that `mark` keeps in the user's state directory
     manifest.csv    a manifest with two namesakes, whose records are in copied-secret/
     copied-secret/  data.tar.gz and backup.jsonl of three nodes whose secret file was a copy of cluster.secret,
                     and one of their copies, anna.jpg
 
+Only 0.7.0 has originals.list, the list of originals that its `mark` kept in the user's state directory.
 Up to 0.3.0, the journal of n3 has one more record. It is a copy for `solo`, which backup.jsonl lacks.
 """
 
@@ -101,9 +101,7 @@ def write(release, cluster):
     photo = Image.open(ROOT / "assets/astronaut.png").convert("RGB")
     photo.save(release.out / "original.jpg", quality=75)
     start(cluster, release.binary)
-    # The list of originals gets this path, which must not depend on where the repository is.
-    release.mark(n1, shutil.copy(release.out / "original.jpg", release.work), "anna")
-    shutil.copy(release.work / "state/stegcluster/originals/list", release.out / "originals.list")
+    release.mark(n1, "original.jpg", "anna")
     release.mark(n2, "original.jpg", "erased")
     release.run(n1, "records", "forget", "--for", "erased", "--yes")
     fill(n1, FILLER_RECORDS, clients=1)

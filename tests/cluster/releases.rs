@@ -76,7 +76,20 @@ const WITH_COPIED_SECRET: Release = Release {
     records: 4,
     has_mark_options: true,
 };
-const RELEASES: [Release; 7] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0];
+const V0_8_0: Release = Release {
+    version: "0.8.0",
+    backup_head: "430d48530b68c3dbb10edd7355298e7477a631d877c160746437d5d2f4d65b6f+c00721d6712d3bff+0526085d7ccb40f3",
+    records: 46,
+    has_mark_options: true,
+};
+/// A cluster whose secret file was a copy of the `cluster.secret` of [`V0_8_0`].
+const WITH_NAMESAKES: Release = Release {
+    version: "0.8.0/copied-secret",
+    backup_head: "c5011bf441a391122725512a974d9234c06d1e42979d53bf194a3a928076619e+2643b73e66d4d1cf",
+    records: 4,
+    has_mark_options: true,
+};
+const RELEASES: [Release; 8] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0];
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -332,7 +345,7 @@ fn upgrade_that_is_killed_at_any_step_finishes_at_the_next_start() {
 #[test]
 fn data_directories_since_0_4_0_keep_their_records_and_keys() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        [V0_4_0, V0_5_0, V0_6_0, V0_7_0].iter().for_each(check_data_directories);
+        [V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0].iter().for_each(check_data_directories);
     }
 }
 
@@ -361,13 +374,39 @@ fn check_data_directories(release: &Release) {
 }
 
 #[test]
-fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
+fn references_of_0_8_0_still_check_for_forgeries() {
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         return;
     }
-    let release = &WITH_COPIED_SECRET;
-    let secret = V0_7_0.file("cluster.secret");
-    let trace = ["trace", &release.file("anna.jpg"), "--original", &V0_7_0.file("original.jpg")];
+    let mut cluster = unpack(&V0_8_0, &[]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    let trace = ["trace", &leak(&cluster, &V0_8_0, "anna"), "--json"];
+    let unchecked = r#""forgery_check":"not_checked""#;
+    expect_output(&cluster, &[&trace[..], &["--blind"]].concat(), 0, unchecked);
+    let result = expect_output(&cluster, &trace, 0, r#""for":"anna""#);
+    assert!(!result.contains(unchecked), "{result}");
+}
+
+#[test]
+fn backup_of_0_8_0_restores_without_a_secret() {
+    let cluster = Cluster::formed(1, &[]);
+    expect(&cluster, 0, &["backup", "restore", &V0_8_0.file("backup.jsonl")]);
+    assert_copies_trace(&cluster, &V0_8_0);
+}
+
+#[test]
+fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
+    if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        check_copied_secret(&WITH_COPIED_SECRET, &V0_7_0);
+        check_copied_secret(&WITH_NAMESAKES, &V0_8_0);
+    }
+}
+
+/// Checks a cluster that has the secret and the original of `source`.
+fn check_copied_secret(release: &Release, source: &Release) {
+    let secret = source.file("cluster.secret");
+    let trace = ["trace", &release.file("anna.jpg"), "--original", &source.file("original.jpg")];
     let assert_traces = |cluster: &Cluster| {
         assert_eq!(Contents::of_node(cluster, 0).records, Contents::of_release(release).records);
         expect_output(cluster, &[&trace[..], &["--json"]].concat(), 0, r#""named":true"#);

@@ -363,6 +363,27 @@ fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
 }
 
 #[test]
+fn erasure_and_backup_refuse_while_running_nodes_hide_the_users_ledger() {
+    for serve in ["--local 2 --data-dir kept", "--init --data-dir other"] {
+        on_machines(1, &[], |machines| {
+            machines.check("n1", &format!("{MARK} --init"), 0, &[]);
+            machines.start_node("n1", &format!("stegcluster serve {serve} >>log"));
+            machines.wait_healthy("n1");
+            let forget = "stegcluster records forget --for Ida --yes";
+            for line in [forget, "stegcluster backup create --out ledger.jsonl"] {
+                machines.check("n1", line, 1, &["another ledger", NODE_DIR]);
+                machines.check("n1", &format!("{line} --servers 127.0.0.1"), 0, &[]);
+            }
+            machines.check("n1", TRACE, 3, &["another ledger", NODE_DIR]);
+
+            assert!(machines.stop_nodes("n1"));
+            let other = format!("STEGCLUSTER_DATA_DIR={NODE_DIR} {forget}");
+            machines.check("n1", &other, 0, &["recipients 1"]);
+        });
+    }
+}
+
+#[test]
 fn lock_of_another_program_blocks_neither_serve_nor_its_commands() {
     on_machines(1, &["flock"], |machines| {
         machines.check("n1", &format!("{MARK} --init"), 0, &[]);

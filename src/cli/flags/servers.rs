@@ -213,6 +213,13 @@ impl ServersArgs {
         on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), NewLedger::Never)
     }
 
+    /// Like [`Self::ledger_cluster`], but fails if the user may mean another ledger. An erasure or a
+    /// backup of the wrong one would look like a success.
+    pub fn only_ledger_cluster(&self) -> anyhow::Result<Cluster> {
+        on_demand::check_no_hidden_ledger(&self.seeds()?)?;
+        self.ledger_cluster()
+    }
+
     /// Like [`Self::ledger_cluster`], but lets the user begin a ledger if the machine has none.
     pub fn ledger_cluster_or_new(&self, init: InitArgs) -> anyhow::Result<Cluster> {
         on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), init.into())

@@ -55,7 +55,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
-    let client = connect(servers.ledger_cluster()?.private_admin_servers()?, timeout);
+    let client = connect(servers.only_ledger_cluster()?.private_admin_servers()?, timeout);
     require_quorum(&client)?;
     let request = ForgetRequest { recipient: args.recipient, exact: false, preview: false };
     let response = client.with_attempt_timeout(timeout).forget(&request);

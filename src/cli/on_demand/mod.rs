@@ -8,7 +8,7 @@ pub mod claim;
 pub mod node;
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -16,8 +16,9 @@ use parking_lot::Mutex;
 use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_config::on_demand::{self, NoStart};
+use stegcluster_config::stored::PeerHistory;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Layer, ServeConfig, Start, resolve};
+use stegcluster_config::{Layer, ServeConfig, Start, UserNodes, resolve};
 use stegcluster_ops::discovery::{Cluster, DiscoveryError, SeedServers};
 use stegcluster_ops::own_node::OwnNode;
 use stegcluster_platform::clock;
@@ -89,6 +90,33 @@ pub enum NoLedger {
     Ambiguous(Box<NoStart>),
 }
 
+/// A stopped single node in a default data directory, whose ledger the running nodes hide.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "you have another ledger in {}, which the running nodes lack. To use theirs, name one of them \
+     with --servers. To use the other, stop them, and set STEGCLUSTER_DATA_DIR to that directory",
+    .0.escaped()
+)]
+pub struct HiddenLedger(PathBuf);
+
+/// Fails if a command would use the nodes of `serve`, although the user may mean another ledger.
+pub fn check_no_hidden_ledger(seeds: &SeedServers) -> Result<(), HiddenLedger> {
+    if seeds.configured.is_some() {
+        return Ok(());
+    }
+    let served: Vec<_> = local_node::processes().into_iter().filter(is_served).collect();
+    if served.is_empty() {
+        return Ok(());
+    }
+    for member in UserNodes::find(UserDirs::of_this_process()).members() {
+        let runs = served.iter().any(|process| process.is_in(&member.dir));
+        if member.history == PeerHistory::Single && !runs {
+            return Err(HiddenLedger(member.dir.clone()));
+        }
+    }
+    Ok(())
+}
+
 struct ClaimedNode {
     claim: Claim,
     node: LocalNode,
@@ -114,6 +142,9 @@ pub fn ledger_cluster(
     }
     let found = find_served(seeds);
     if !lacks_ledger(&found) {
+        if let Err(hidden) = check_no_hidden_ledger(seeds) {
+            output::error(&hidden);
+        }
         return Ok(found?);
     }
     match plan(config) {

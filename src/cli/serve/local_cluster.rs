@@ -107,10 +107,7 @@ fn instructions(fleet: &Fleet, has_neighbours: bool) -> String {
         format!("{first}/#token={}", fleet.admin_token())
     } else {
         let file = fleet.dir().join("n1").join(LOCAL_TOKEN_FILE);
-        format!(
-            "{first}/\nTo mark, trace and control the nodes there, use the token in {}",
-            file.escaped()
-        )
+        format!("{first}/\nTo control the nodes there, use the token in {}", file.escaped())
     };
     let mut text = format!(
         "A cluster of {} runs on this machine. This link opens its dashboard:\n  {link}\n\n\

@@ -1,6 +1,8 @@
 // Starts the browsers in which the reader is tested.
 
-import { chromium, firefox } from "playwright-core";
+import { chromium } from "playwright-core";
+// From 1.65 on, Playwright sends a command that Debian's Firefox 153 does not know.
+import { firefox } from "playwright-core-for-firefox";
 
 export const LAUNCHERS = {
   Chromium: () => chromium.launch({ executablePath: process.env.CHROMIUM || "/usr/bin/chromium" }),

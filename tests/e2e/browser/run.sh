@@ -4,7 +4,7 @@
 # FIREFOX=/path/to/it).
 #
 # Needs Node 26 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The
-# first run also needs the network, to download the two packages in package-lock.json. If something
+# first run also needs the network, to download the packages in package-lock.json. If something
 # is missing, the tests are skipped.
 set -eu
 

@@ -100,7 +100,7 @@ impl ReferenceStore {
     }
 
     /// Checks that the disk has room for another reference.
-    pub fn check_room(&self) -> Result<(), ReferenceError> {
+    pub fn check_free_space(&self) -> Result<(), ReferenceError> {
         match free_bytes(&self.dir) {
             Some(free) if free < self.reserve_bytes => {
                 Err(ReferenceError::DiskLow { reserve_bytes: self.reserve_bytes })
@@ -117,7 +117,7 @@ impl ReferenceStore {
         if matches!(self.load(id), Ok(Some(_))) {
             return Ok(());
         }
-        self.check_room()?;
+        self.check_free_space()?;
         draft::create_private_dir(&self.dir)
             .and_then(|()| draft::write(&self.path(id), PRIVATE_MODE, &file, Existing::Replace))
             .map_err(|error| ReferenceError::Unwritable { cause: error.to_string() })?;

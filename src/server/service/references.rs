@@ -59,7 +59,7 @@ impl NodeArchive<'_> {
         if self.store.read(id).is_some() || recipients(ledger, id)? != Recipients::Known {
             return Ok(None);
         }
-        if let Err(error) = self.store.check_room() {
+        if let Err(error) = self.store.check_free_space() {
             return Ok(Some(error));
         }
         let added = self.store.add(id, &make()?);
@@ -107,7 +107,7 @@ impl Service {
         let Some(store) = self.deps().references.clone() else { return Ok(false) };
         let check = move || match store.read(id) {
             Some(_) => Ok(false),
-            None => store.check_room().map(|()| true),
+            None => store.check_free_space().map(|()| true),
         };
         self.blocking(check).await
     }

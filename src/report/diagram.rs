@@ -6,7 +6,7 @@
 //! the room that its labels need.
 
 use itertools::Itertools as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_api::failover::{
     Arrow, ArrowKind, Lane, LaneState, Pause, PauseSource, Span, Step, Timeline, format_ms,
 };
@@ -48,7 +48,7 @@ const PAUSE_COLOUR: &str = "#e69f00";
 /// For a replay, each step has an element of the class `step`. Its `data-y` is the height in the
 /// view box up to which the diagram shows that step. The replay shows the texts of the classes
 /// `summary` and `node` apart from the lanes.
-pub fn diagram(timeline: &Timeline) -> Markup {
+pub fn diagram(timeline: &Timeline) -> Html {
     let layout = Layout::new(timeline);
     let width = layout.width;
     let height = layout.bottom_y + FOOTER_HEIGHT;
@@ -182,7 +182,7 @@ impl<'a> Layout<'a> {
         self.row(at_ms).map_or(self.bottom_y, |row| row.y)
     }
 
-    fn pause(&self, pause: Pause, source: PauseSource) -> Markup {
+    fn pause(&self, pause: Pause, source: PauseSource) -> Html {
         let label = match source {
             PauseSource::Probe => "pause in writes",
             PauseSource::FirstCommit => "until the first commit",
@@ -206,7 +206,7 @@ impl<'a> Layout<'a> {
         lane.spans.iter().copied().zip(edges).filter(|(_, (top, bottom))| top < bottom).collect()
     }
 
-    fn lane(&self, lane: &Lane) -> Markup {
+    fn lane(&self, lane: &Lane) -> Html {
         let x = self.x(&lane.node);
         html! {
             text class="node" x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-family="monospace"
@@ -221,7 +221,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Names the states of `lane`. The outline of a name hides the arrows that cross it.
-    fn states(&self, lane: &Lane) -> Markup {
+    fn states(&self, lane: &Lane) -> Html {
         let x = self.x(&lane.node);
         html! {
             @for (span, (top, _)) in self.spans(lane) {
@@ -235,7 +235,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Draws the time of each step.
-    fn steps(&self, steps: &[Step]) -> Markup {
+    fn steps(&self, steps: &[Step]) -> Html {
         let reach = |step: &Step| {
             self.row(step.at_ms).map_or(self.bottom_y, |it| it.y + it.below.max(GAP_MIN))
         };
@@ -259,7 +259,7 @@ impl<'a> Layout<'a> {
         (self.x(&arrow.from) + self.direction(arrow) * LANE_WIDTH / 2, self.y(arrow.sent_ms))
     }
 
-    fn arrow(&self, arrow: &Arrow) -> Markup {
+    fn arrow(&self, arrow: &Arrow) -> Html {
         let has_failed = arrow.kind == ArrowKind::FailedProbe;
         let shortfall = if has_failed { PROBE_SHORTFALL } else { 0 };
         let (x1, y1) = self.start(arrow);
@@ -281,7 +281,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn arrow_label(&self, ArrowLabel { arrow, line }: ArrowLabel<'_>) -> Markup {
+    fn arrow_label(&self, ArrowLabel { arrow, line }: ArrowLabel<'_>) -> Html {
         let (x, y) = self.start(arrow);
         let direction = self.direction(arrow);
         let anchor = if direction > 0 { "start" } else { "end" };
@@ -293,7 +293,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn mark(&self, step: &Step) -> Markup {
+    fn mark(&self, step: &Step) -> Html {
         let (Some(node), Some(mark)) = (&step.node, &step.mark) else { return html! {} };
         let x = self.x(node);
         let y = self.row(step.at_ms).map_or(self.bottom_y, |row| row.y - row.above + GAP_MIN);

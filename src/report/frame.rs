@@ -1,13 +1,13 @@
 //! The parts that the web pages of all reports share.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use stegcluster_api::record::escape_invisible;
 
 const STYLE: &str = include_str!("page.css");
 const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inline'";
 
 /// Returns a printable web page, which can neither run scripts nor load anything.
-pub fn page(title: &str, body: &Markup) -> String {
+pub fn page(title: &str, body: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -16,7 +16,7 @@ pub fn page(title: &str, body: &Markup) -> String {
                 meta http-equiv="Content-Security-Policy" content=(POLICY);
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (escape_invisible(title)) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body { (body) }
         }
@@ -26,12 +26,12 @@ pub fn page(title: &str, body: &Markup) -> String {
 
 /// Returns true if `start` is the start of a [`page`] whose title begins with `prefix`.
 pub fn has_title(start: &str, prefix: &str) -> bool {
-    let model = page(prefix, &Markup::default());
+    let model = page(prefix, &Html::default());
     model.split("</title>").next().is_some_and(|head| start.starts_with(head))
 }
 
 /// Returns a table with a name and a value in each row.
-pub fn facts(caption: Option<&str>, rows: &[(&str, impl AsRef<str>)]) -> Markup {
+pub fn facts(caption: Option<&str>, rows: &[(&str, impl AsRef<str>)]) -> Html {
     html! {
         table {
             @if let Some(caption) = caption { caption { (escape_invisible(caption)) } }

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
@@ -109,7 +109,7 @@ impl Report<'_> {
     }
 
     /// Returns the verdict, and what it does not mean.
-    fn header(&self, summary: &Summary) -> Markup {
+    fn header(&self, summary: &Summary) -> Html {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
@@ -141,7 +141,7 @@ impl Report<'_> {
     }
 
     /// Returns the traced file with the outline of each image, and beside it the originals.
-    fn figures(&self) -> Markup {
+    fn figures(&self) -> Html {
         let images = &self.response.images;
         let outlines = |size: [u32; 2]| {
             html! {
@@ -173,7 +173,7 @@ impl Report<'_> {
         }
     }
 
-    fn provenance(&self) -> Markup {
+    fn provenance(&self) -> Html {
         let TraceResponse { sha256, head, size, .. } = self.response;
         let size = size.map_or_else(String::new, |[x, y]| format!(", {x} × {y} pixels"));
         let now = UNIX_EPOCH + Duration::from_millis(self.time_ms.min(TIME_MS_MAX));
@@ -191,10 +191,10 @@ impl Report<'_> {
 }
 
 /// Returns the original of an image, and highlights the part that the traced file shows.
-fn original_figure(number: usize, image: &TracedImage, original: &[u8]) -> Markup {
+fn original_figure(number: usize, image: &TracedImage, original: &[u8]) -> Html {
     let corners = image.view.corners;
     let overlay = |[width, height]: [u32; 2]| {
-        let Some(corners) = corners else { return Markup::default() };
+        let Some(corners) = corners else { return Html::default() };
         let outside = format!("M0,0H{width}V{height}H0Z M{}Z", points(&corners));
         html! {
             path d=(outside) {}
@@ -221,8 +221,8 @@ fn figure(
     file: &[u8],
     side_pixels_max: u32,
     caption: &str,
-    overlay: impl FnOnce([u32; 2]) -> Markup,
-) -> Markup {
+    overlay: impl FnOnce([u32; 2]) -> Html,
+) -> Html {
     let caption = escape_invisible(caption);
     let content = match Preview::new(file, side_pixels_max) {
         Ok(Preview { jpeg, source_size: [width, height] }) => {
@@ -263,7 +263,7 @@ fn is_visible(corners: &[[f64; 2]; 4], size: [u32; 2]) -> bool {
 }
 
 /// Returns an outline that is visible on light and on dark pixels.
-fn polygon(corners: &[[f64; 2]; 4]) -> Markup {
+fn polygon(corners: &[[f64; 2]; 4]) -> Html {
     let points = points(corners);
     html! {
         polygon class="halo" points=(points) {}
@@ -272,7 +272,7 @@ fn polygon(corners: &[[f64; 2]; 4]) -> Markup {
 }
 
 /// Returns the number of an image, in the middle of its visible part.
-fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> Markup {
+fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> Html {
     let [x, y] = [0, 1].map(|axis| {
         corners.iter().map(|corner| corner[axis].clamp(0.0, size[axis].into()) / 4.0).sum::<f64>()
     });
@@ -281,7 +281,7 @@ fn label(number: usize, corners: &[[f64; 2]; 4], size: [u32; 2]) -> Markup {
     html! { text x=(rounded(x)) y=(rounded(y)) font-size=(rounded(font_size)) { (number) } }
 }
 
-fn image_section(number: usize, image: &TracedImage) -> Markup {
+fn image_section(number: usize, image: &TracedImage) -> Html {
     let title = image.title.as_ref().map_or_else(String::new, |title| format!(": {title}"));
     let detection = match image.detection {
         DetectionMode::Blind => "blind: without the original",
@@ -412,7 +412,7 @@ fn plot(image: &TracedImage) -> Figure {
 const CHANCE: &str = "Chance of a coincidence";
 const CHANCE_IF_FORGED: &str = "If the pattern was forged";
 
-fn score_table(scores: &[CopyScore]) -> Markup {
+fn score_table(scores: &[CopyScore]) -> Html {
     const HEADER: [&str; 7] =
         ["Rank", "Recipient", "Fingerprint", "Pattern", "Named", CHANCE, CHANCE_IF_FORGED];
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
@@ -427,7 +427,7 @@ fn score_table(scores: &[CopyScore]) -> Markup {
     }
 }
 
-fn score_row(rank: usize, score: &CopyScore) -> Markup {
+fn score_row(rank: usize, score: &CopyScore) -> Html {
     html! {
         tr class=[score.named.then_some("named")] {
             td { (rank) }
@@ -441,7 +441,7 @@ fn score_row(rank: usize, score: &CopyScore) -> Markup {
     }
 }
 
-fn record_table(view: &RecordView) -> Markup {
+fn record_table(view: &RecordView) -> Html {
     let record = &view.record;
     let token = record.by.as_ref().map_or_else(String::new, |by| format!(" with the token {by}"));
     let mut rows = vec![
@@ -464,7 +464,7 @@ fn record_table(view: &RecordView) -> Markup {
 }
 
 /// Returns entries of the summary. Each is a line, followed by its details.
-fn paragraphs(entries: &[&Entry]) -> Markup {
+fn paragraphs(entries: &[&Entry]) -> Html {
     html! {
         @for entry in entries {
             p { (escape_invisible(&entry.headline)) }
@@ -473,7 +473,7 @@ fn paragraphs(entries: &[&Entry]) -> Markup {
     }
 }
 
-fn list(items: &[impl AsRef<str>]) -> Markup {
+fn list(items: &[impl AsRef<str>]) -> Html {
     html! { ul { @for item in items { li { (escape_invisible(item.as_ref())) } } } }
 }
 
@@ -593,10 +593,10 @@ mod tests {
         let other = CopyScore { named: false, fingerprint: -1.0, ..image.scores[0].clone() };
         image.scores.resize(1000, other);
         let widths = 2;
-        assert_eq!(plot(&image).html().0.matches("<circle").count(), 1000 * widths);
+        assert_eq!(plot(&image).html().into_string().matches("<circle").count(), 1000 * widths);
         let table = score_table(&image.scores).into_string();
         assert_eq!(table.matches("<tr").count(), 1 + TABLE_SCORES);
         image.scores.clear();
-        assert!(plot(&image).html().0.contains("threshold: 6.5"));
+        assert!(plot(&image).html().into_string().contains("threshold: 6.5"));
     }
 }

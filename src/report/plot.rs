@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
 use plotters::coord::types::RangedCoordf64;
@@ -222,7 +222,7 @@ impl Ranged for AxisScale {
 impl Figure {
     /// Returns the title, the legend, and the plot in two widths, of which the page's style shows
     /// one. All text is escaped.
-    pub fn html(&self) -> Markup {
+    pub fn html(&self) -> Html {
         html! {
             div class="legend" {
                 strong { (self.y.label) }
@@ -231,8 +231,8 @@ impl Figure {
                     span { span style=(format!("color: rgb({red}, {green}, {blue})")) { "● " } (series.name) }
                 }
             }
-            div class="plot wide" { (PreEscaped(self.svg(WIDE))) }
-            div class="plot narrow" { (PreEscaped(self.svg(NARROW))) }
+            div class="plot wide" { (Html::from_already_escaped(self.svg(WIDE))) }
+            div class="plot narrow" { (Html::from_already_escaped(self.svg(NARROW))) }
         }
     }
 

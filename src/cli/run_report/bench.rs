@@ -1,7 +1,7 @@
 //! The report of `bench`.
 
 use itertools::Itertools as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
@@ -164,7 +164,7 @@ fn incidents(report: &BenchReport) -> Vec<Incident> {
     incidents
 }
 
-fn incident_table(incidents: &[Incident]) -> Markup {
+fn incident_table(incidents: &[Incident]) -> Html {
     let row = |(number, it): (usize, &Incident)| {
         vec![
             number.to_string(),
@@ -181,7 +181,7 @@ fn incident_table(incidents: &[Incident]) -> Markup {
     }
 }
 
-fn details(report: &BenchReport, attempts: Attempts) -> Markup {
+fn details(report: &BenchReport, attempts: Attempts) -> Html {
     let (failed, median) = if attempts == Attempts::WithRetries {
         (
             "The request got no successful response, even after its retries on other nodes.",
@@ -215,7 +215,7 @@ fn details(report: &BenchReport, attempts: Attempts) -> Markup {
     }
 }
 
-fn nodes(report: &BenchReport) -> Markup {
+fn nodes(report: &BenchReport) -> Html {
     let row = |(name, node): (&String, &NodeReport)| {
         let latency = &node.latency_ms;
         let counts = [name.clone(), node.ok.to_string(), node.failed.to_string()];

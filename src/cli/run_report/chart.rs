@@ -1,6 +1,6 @@
 //! Plots the requests of a run over time, with its faults.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::plot::{Axis, Colour, Event, Figure, Series, SeriesStyle, colours};
 
@@ -15,7 +15,7 @@ pub(super) struct Chart<'a> {
 }
 
 impl Chart<'_> {
-    pub fn html(&self) -> Markup {
+    pub fn html(&self) -> Html {
         html! {
             figure {
                 (self.throughput().html())

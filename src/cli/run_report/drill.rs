@@ -1,7 +1,7 @@
 //! The report of `failover-drill`.
 
 use itertools::Itertools as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::drill::DrillReport;
@@ -187,7 +187,7 @@ fn chart(report: &DrillReport) -> Chart<'_> {
     Chart { buckets: &report.timeline, rate_rps: None, events }
 }
 
-fn results(report: &DrillReport) -> Markup {
+fn results(report: &DrillReport) -> Html {
     let header = [&["#", "Fault"][..], &COLUMNS.map(|(name, _)| name)].concat();
     html! {
         (table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it))))
@@ -195,7 +195,7 @@ fn results(report: &DrillReport) -> Markup {
     }
 }
 
-fn details(report: &DrillReport) -> Markup {
+fn details(report: &DrillReport) -> Html {
     let faults = report.config.plan.faults.iter().unique_by(|fault| fault.as_str());
     let timelines = (1..).zip(&report.iterations).filter_map(|(number, it)| {
         Some((format!("fault {number} ({})", it.fault), it.measurement.0.as_ref()?))
@@ -225,7 +225,7 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
     ]
 }
 
-fn checks(report: &DrillReport) -> Markup {
+fn checks(report: &DrillReport) -> Html {
     let summary = &report.summary;
     let found = |found: u64, among: u64, what: &str| match among {
         0 => "not checked".to_owned(),

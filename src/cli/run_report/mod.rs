@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use stegcluster_api::failover::{PauseSource, Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::meter::{FAILED_PERCENT_MAX, RequestCounts};
@@ -89,9 +89,9 @@ struct Page<'a> {
     criteria_note: &'static str,
     chart: Chart<'a>,
     /// The tables below the chart.
-    results: Markup,
+    results: Html,
     /// The sections that only this kind of run has.
-    details: Markup,
+    details: Html,
 }
 
 /// When, where and how a run took place.
@@ -188,7 +188,7 @@ impl Run<'_> {
             .replace('Z', " UTC")
     }
 
-    fn table(&self) -> Markup {
+    fn table(&self) -> Html {
         let count = counted(self.servers.len(), "node");
         let target = if self.is_temporary {
             format!("Temporary: the command started {count} on one machine, only for this run.")
@@ -210,7 +210,7 @@ impl Run<'_> {
 
 /// Returns the diagram of the timeline with the longest pause, or nothing if there is no
 /// timeline. Each timeline comes with its name.
-fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
+fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Html {
     // A pause without a length has not ended.
     let pause_ms = |timeline: &Timeline| timeline.times.pause_ms.unwrap_or(f64::INFINITY);
     let slowest = timelines.max_by(|(_, a), (_, b)| pause_ms(a).total_cmp(&pause_ms(b)));
@@ -243,7 +243,7 @@ fn time_cell(ms: Option<f64>) -> String {
     format_ms(ms).replace(' ', "\u{a0}")
 }
 
-fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup {
+fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Html {
     html! {
         div class="scrolls" tabindex="0" {
             table class="long" {

@@ -363,14 +363,15 @@ fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
 }
 
 #[test]
-fn erasure_and_backup_refuse_while_running_nodes_hide_the_users_ledger() {
+fn erasure_backup_and_key_rotation_refuse_while_running_nodes_hide_the_users_ledger() {
     for serve in ["--local 2 --data-dir kept", "--init --data-dir other"] {
         on_machines(1, &[], |machines| {
             machines.check("n1", &format!("{MARK} --init"), 0, &[]);
             machines.start_node("n1", &format!("stegcluster serve {serve} >>log"));
             machines.wait_healthy("n1");
             let forget = "stegcluster records forget --for Ida --yes";
-            for line in [forget, "stegcluster backup create --out ledger.jsonl"] {
+            let backup = "stegcluster backup create --out ledger.jsonl";
+            for line in [forget, backup, "stegcluster keys rotate"] {
                 machines.check("n1", line, 1, &["another ledger", NODE_DIR]);
                 machines.check("n1", &format!("{line} --servers 127.0.0.1"), 0, &[]);
             }

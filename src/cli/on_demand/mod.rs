@@ -47,14 +47,18 @@ const UNUSED_CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The node that this command uses, until [`release`].
 static CLAIMED: Mutex<Option<ClaimedNode>> = Mutex::new(None);
 
-/// What a command does on a machine without a ledger.
+/// Which ledger a command accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NewLedger {
-    Never,
-    /// It asks the user, if it has a terminal.
-    Ask,
-    /// It begins one, because the user has given `--init`.
-    Begin,
+pub enum LedgerChoice {
+    /// That of the running nodes, or else that of the user's single node.
+    Existing,
+    /// Like `Existing`, unless the running nodes hide another ledger of the user. An erasure, a
+    /// backup or a new key in the wrong ledger would look like a success.
+    Unambiguous,
+    /// Also a new one, if the user agrees on a terminal.
+    NewIfConfirmed,
+    /// Also a new one, because the user has given `--init`.
+    NewIfMissing,
 }
 
 /// The flag of the commands that can begin a ledger.
@@ -68,9 +72,9 @@ pub struct InitArgs {
     init: bool,
 }
 
-impl From<InitArgs> for NewLedger {
+impl From<InitArgs> for LedgerChoice {
     fn from(args: InitArgs) -> Self {
-        if args.init { Self::Begin } else { Self::Ask }
+        if args.init { Self::NewIfMissing } else { Self::NewIfConfirmed }
     }
 }
 
@@ -97,24 +101,21 @@ pub enum NoLedger {
      with --servers. To use the other, stop them, and set STEGCLUSTER_DATA_DIR to that directory",
     .0.escaped()
 )]
-pub struct HiddenLedger(PathBuf);
+struct HiddenLedger(PathBuf);
 
-/// Fails if a command would use the nodes of `serve`, although the user may mean another ledger.
-pub fn check_no_hidden_ledger(seeds: &SeedServers) -> Result<(), HiddenLedger> {
-    if seeds.configured.is_some() {
-        return Ok(());
-    }
+/// Returns the ledger that the user may mean instead of the one that `serve` runs.
+fn hidden_ledger() -> Option<HiddenLedger> {
     let served: Vec<_> = local_node::processes().into_iter().filter(is_served).collect();
     if served.is_empty() {
-        return Ok(());
+        return None;
     }
     for member in UserNodes::find(UserDirs::of_this_process()).members() {
         let runs = served.iter().any(|process| process.is_in(&member.dir));
         if member.history == PeerHistory::Single && !runs {
-            return Err(HiddenLedger(member.dir.clone()));
+            return Some(HiddenLedger(member.dir.clone()));
         }
     }
-    Ok(())
+    None
 }
 
 struct ClaimedNode {
@@ -128,7 +129,7 @@ struct ClaimedNode {
 pub fn ledger_cluster(
     seeds: &SeedServers,
     config: Option<&Path>,
-    new_ledger: NewLedger,
+    choice: LedgerChoice,
 ) -> Result<Cluster> {
     if seeds.configured.is_some() {
         return Ok(seeds.wait_for_ledger()?);
@@ -142,8 +143,10 @@ pub fn ledger_cluster(
     }
     let found = find_served(seeds);
     if !lacks_ledger(&found) {
-        if let Err(hidden) = check_no_hidden_ledger(seeds) {
-            output::error(&hidden);
+        match hidden_ledger() {
+            Some(hidden) if choice == LedgerChoice::Unambiguous => return Err(hidden.into()),
+            Some(hidden) => output::error(&hidden),
+            None => {}
         }
         return Ok(found?);
     }
@@ -158,16 +161,19 @@ pub fn ledger_cluster(
         Err(cause) if matches!(*cause, NoStart::SeveralLedgers { .. }) => {
             Err(NoLedger::Ambiguous(cause).into())
         }
-        _ if new_ledger == NewLedger::Never => Ok(found?),
+        _ if matches!(choice, LedgerChoice::Existing | LedgerChoice::Unambiguous) => Ok(found?),
         Ok(ServeConfig { data_dir, .. }) => {
-            if new_ledger == NewLedger::Ask && !ask(&data_dir)? {
+            if choice == LedgerChoice::NewIfConfirmed && !ask(&data_dir)? {
                 // A trial explains by itself why it keeps no records.
                 return found.map_err(|_| NoLedger::Undecided.into());
             }
             begin(seeds, args)
         }
         // The usual message names a node that can be started.
-        Err(_) if new_ledger == NewLedger::Ask && OwnNode::not_running() != OwnNode::Unknown => {
+        Err(_)
+            if choice == LedgerChoice::NewIfConfirmed
+                && OwnNode::not_running() != OwnNode::Unknown =>
+        {
             Ok(found?)
         }
         Err(cause) => Err(NoLedger::Refused(cause).into()),

@@ -129,7 +129,7 @@ fn ledger_begins_only_after_a_yes_or_with_init_and_then_grows_to_a_cluster() {
         }
         for command in ["trace photo.jpg", "records list", "keys rotate", "backup create -o b"] {
             let line = format!("echo y | script -qec 'stegcluster {command}' /dev/null");
-            assert_starts_nothing(machines, &line, 4, &["no node runs"]);
+            assert_starts_nothing(machines, &line, 4, &["no node runs", "backup restore FILE"]);
         }
         machines.check("n1", "echo 'init: true' > node.yaml", 0, &[]);
         assert_starts_nothing(machines, &format!("{MARK} --config node.yaml"), 4, &["--init"]);

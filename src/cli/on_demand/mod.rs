@@ -61,6 +61,12 @@ pub enum LedgerChoice {
     NewIfMissing,
 }
 
+impl LedgerChoice {
+    fn allows_new(self) -> bool {
+        matches!(self, Self::NewIfConfirmed | Self::NewIfMissing)
+    }
+}
+
 /// The flag of the commands that can begin a ledger.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct InitArgs {
@@ -88,6 +94,12 @@ pub enum NoLedger {
         Step::Invite(None)
     )]
     Undecided,
+    #[error(
+        "no node runs on this host, and it has no ledger. If your cluster runs on other machines, \
+         give their addresses with --servers. If all of your data is lost, run `stegcluster backup \
+         restore FILE` with your newest backup"
+    )]
+    Missing,
     #[error("no node runs on this host, and no ledger was begun: {0}")]
     Refused(Box<NoStart>),
     #[error("no node runs on this host, and none was started: {0}")]
@@ -161,7 +173,8 @@ pub fn ledger_cluster(
         Err(cause) if matches!(*cause, NoStart::SeveralLedgers { .. }) => {
             Err(NoLedger::Ambiguous(cause).into())
         }
-        _ if matches!(choice, LedgerChoice::Existing | LedgerChoice::Unambiguous) => Ok(found?),
+        Ok(_) if !choice.allows_new() => found.map_err(|_| NoLedger::Missing.into()),
+        Err(_) if !choice.allows_new() => Ok(found?),
         Ok(ServeConfig { data_dir, .. }) => {
             if choice == LedgerChoice::NewIfConfirmed && !ask(&data_dir)? {
                 // A trial explains by itself why it keeps no records.

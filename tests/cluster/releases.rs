@@ -70,7 +70,7 @@ const V0_7_0: Release = Release {
     has_mark_options: true,
 };
 /// A cluster whose secret file was a copy of the `cluster.secret` of [`V0_7_0`].
-const WITH_COPIED_SECRET: Release = Release {
+const V0_7_0_COPIED_SECRET: Release = Release {
     version: "0.7.0/copied-secret",
     backup_head: "c7261001466008dfbab88271390b23f3fd6d5c9a0b9bb82791172f31be5420e3+512c862f072938fa",
     records: 4,
@@ -83,7 +83,7 @@ const V0_8_0: Release = Release {
     has_mark_options: true,
 };
 /// A cluster whose secret file was a copy of the `cluster.secret` of [`V0_8_0`].
-const WITH_NAMESAKES: Release = Release {
+const V0_8_0_COPIED_SECRET: Release = Release {
     version: "0.8.0/copied-secret",
     backup_head: "c5011bf441a391122725512a974d9234c06d1e42979d53bf194a3a928076619e+2643b73e66d4d1cf",
     records: 4,
@@ -398,8 +398,8 @@ fn backup_of_0_8_0_restores_without_a_secret() {
 #[test]
 fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        check_copied_secret(&WITH_COPIED_SECRET, &V0_7_0);
-        check_copied_secret(&WITH_NAMESAKES, &V0_8_0);
+        check_copied_secret(&V0_7_0_COPIED_SECRET, &V0_7_0);
+        check_copied_secret(&V0_8_0_COPIED_SECRET, &V0_8_0);
     }
 }
 

@@ -57,12 +57,13 @@ END
 }
 
 check_purged() {
-  for path in /var/lib/stegcluster /etc/stegcluster /usr/bin/stegcluster; do
+  for path in $config /usr/bin/stegcluster; do
     [ ! -e $path ] || fail "purge left $path"
   done
   expect "unit files and links" "$(find /etc/systemd /usr/lib/systemd -name 'stegcluster*' | wc -l)" 0
   expect "processes" "$(pgrep --count --uid stegcluster)" 0
   ! dpkg --status stegcluster >/dev/null 2>&1 || fail "dpkg still lists the package"
+  grep 'kept /var/lib/stegcluster' dpkg.log || fail "purge did not say where the ledger stays"
 }
 
 step "1/9 Install the new package, and start a node with its configuration"
@@ -99,7 +100,7 @@ await "n1 serves" stegcluster healthcheck
 trace_copy press
 expect "restarts by systemd" "$(property n1 NRestarts)" 1
 
-step "4/9 Stop, start with a wrong configuration, and purge"
+step "4/9 Stop, start with a wrong configuration, and purge: the ledger stays"
 systemctl stop stegcluster@n1
 expect "the result of stop" "$(property n1 Result)" success
 echo 'no_such_setting: 1' >>$config
@@ -108,6 +109,13 @@ await "systemd gives up" has_property n1 ActiveState failed
 expect "the exit code" "$(property n1 ExecMainStatus)" 2
 package --purge stegcluster
 check_purged
+[ ! -e /etc/stegcluster ] || fail "purge left an empty /etc/stegcluster"
+package --install new.deb
+systemctl enable --now stegcluster@n1
+await "n1 serves" stegcluster healthcheck
+trace_copy press
+package --purge stegcluster
+rm -r /var/lib/stegcluster
 
 step "5/9 Upgrade a single node with an unedited configuration, delete init, and lose the data"
 package --install old.deb
@@ -128,6 +136,7 @@ systemctl start stegcluster@n1
 await "systemd gives up" has_property n1 ActiveState failed
 expect "the exit code without a ledger" "$(property n1 ExecMainStatus)" 2
 package --purge stegcluster
+rm -rf /var/lib/stegcluster
 
 step "6/9 Install version $(dpkg-deb --field old.deb Version), and start three nodes"
 cp old.deb stegcluster_test.deb
@@ -180,8 +189,9 @@ systemctl start multi-user.target
 await "the cluster is healthy" is_healthy
 trace_copy legal
 
-step "9/9 Purge the package while its nodes run"
+step "9/9 Purge the package while its nodes run: the secret stays too"
 package --purge stegcluster
 check_purged
+cmp secret /etc/stegcluster/secret || fail "purge did not keep the secret"
 
 step "The package test passed"

@@ -1,4 +1,4 @@
-//! Checks the rules of "What is stable" in `docs/operate.md` for every command, also for new ones.
+//! Checks the rules of `docs/stability.md` for every command, also for new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -195,7 +195,7 @@ fn commands_about_files_print_one_line_for_each_input() {
 
 #[test]
 fn stable_fields_of_a_node_exist() {
-    let page = include_str!("../../docs/operate.md");
+    let page = include_str!("../../docs/stability.md");
     let list = page.split("nine stable fields:").nth(1).unwrap().split(". ").next().unwrap();
     let fields: Vec<&str> = list.split('`').skip(1).step_by(2).collect();
     let node = stegcluster_api::cluster::NodeStatus::unknown("n1".parse().unwrap(), "a:1", "a:2");

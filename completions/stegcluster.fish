@@ -190,7 +190,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces an earlier report of this command' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s y -l yes -d 'Skip the confirmation prompt'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if the other nodes have no quorum (more than half of the voting nodes) without the leader, so that the cluster cannot store records while the leader is down'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if the other nodes have no quorum (more than half of the voting nodes) without the leader, so that the cluster cannot store records while the leader is down. Such an outage does not fail the drill'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the steps of each failover, the medians, and the checks'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l force -d 'Let the report overwrite any file'

@@ -210,7 +210,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             ),
             (
                 NEGATIVE,
-                "no loss was found, but 1 % or more of the requests failed, or the drill could not be completed",
+                "no loss was found, but requests went unserved, 1 % or more failed, or the drill could not be completed",
             ),
         ],
         "members" => &[(FAILED, "rejected or timed out")],

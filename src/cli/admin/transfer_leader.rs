@@ -14,9 +14,8 @@ use crate::output;
 
 /// Transfer leadership to another node without failing requests
 ///
-/// Any node accepts this command and forwards it to the leader. Clients see a pause of a few
-/// milliseconds at most. Use it before maintenance on a host. A leader also transfers leadership
-/// automatically on SIGTERM.
+/// Any node accepts this command and forwards it to the leader. Clients see only a short pause. Use
+/// it before maintenance on a host. A leader also transfers leadership automatically on SIGTERM.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster transfer-leader

@@ -18,7 +18,9 @@ use crate::output;
 /// Erase a recipient's name from every node's disk and from later backups
 ///
 /// This cannot be undone. The recipient's mail address is erased with the name. If the name fits
-/// several people, the command lists them, and erases nothing.
+/// several people, the command lists them, and erases nothing. A similar name, such as "Anna Berg
+/// (Reuters)" for "Anna Berg", may be another person. The command then erases the name that you gave,
+/// lists up to ten similar spellings, and exits with 1.
 ///
 /// If an image's title contains the name or the whole address, that title is erased too. In other
 /// recipients' records, this needs the name as a whole word: "anna" does not erase "savanna.jpg".

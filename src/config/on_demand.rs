@@ -2,13 +2,14 @@
 //! changes nothing.
 //!
 //! Such an *on-demand node* is the one that `serve --init` would start. But it has no Raft port, its
-//! client port is a free one on loopback, and it saves no settings.
+//! client port is a free one on loopback, and it saves no settings. If other nodes run instead,
+//! [`check_no_hidden_ledger`] decides whether the command may use those.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_platform::local_node::LocalNode;
 
 use crate::datadir::BOOTSTRAP_FILE;
@@ -55,6 +56,30 @@ pub enum NoStart {
     SeveralLedgers { dir: PathBuf, other: Box<Self> },
     #[error(transparent)]
     Settings(#[from] ConfigError),
+}
+
+/// The user's ledger is in this directory, but the running nodes have another one.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "you have another ledger in {}, which the running nodes lack. To use theirs, name one of them \
+     with --servers. To use the other, stop them, and {}",
+    .0.display(),
+    Step::StartHere(NodeRef::in_dir(.0))
+)]
+pub struct HiddenLedger(PathBuf);
+
+/// Checks that the `running` cluster has the user's ledger, which is in the directory of the setting
+/// `data_dir`, or else in a default one. With another ledger, an erasure, a backup or a trace would
+/// succeed with a wrong result. Blocks on the disk.
+pub fn check_no_hidden_ledger(layers: &Layers, running: ClusterUuid) -> Result<(), HiddenLedger> {
+    let own = match layers.environment.over(&layers.file).text("data_dir") {
+        Some(setting) => members_at(Path::new(setting)),
+        None => UserNodes::find(layers.user_dirs.clone()).defaults,
+    };
+    match own.into_iter().find(|stored| stored.cluster().is_some_and(|it| it != running)) {
+        Some(stored) => Err(HiddenLedger(stored.dir)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the configuration of the node that a command may start. Its `start` is
@@ -148,11 +173,13 @@ fn check_only_ledger(
     user: &UserNodes,
     package: Option<Package>,
 ) -> Result<(), Box<NoStart>> {
-    check_no_cluster(user, package)
-        .map_err(|other| NoStart::SeveralLedgers { dir: stored.dir.clone(), other })?;
+    let beside = |other| NoStart::SeveralLedgers { dir: stored.dir.clone(), other };
+    check_no_cluster(user, package).map_err(beside)?;
     // The user's newest copies are in the ledger that ran last.
     match user.remembered.iter().find(|(_, data)| data.has_member()) {
-        Some((last, _)) if !last.is_in(&stored.dir) => Err(known_node(node_ref(last), user)),
+        Some((last, _)) if !last.is_in(&stored.dir) => {
+            Err(beside(known_node(node_ref(last), user)).into())
+        }
         _ => Ok(()),
     }
 }

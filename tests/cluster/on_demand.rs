@@ -196,7 +196,7 @@ fn no_ledger_begins_beside_a_node_that_the_machine_remembers() {
         machines.start_node("n1", "stegcluster serve --init --data-dir second");
         machines.wait("n1", &format!("grep -l second {STATE_DIR}/*.json"), 0, &[]);
         assert!(machines.stop_nodes("n1"));
-        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir"]);
+        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir", NODE_DIR]);
     });
 }
 
@@ -322,7 +322,7 @@ fn one_ledger_begins_and_only_if_there_is_something_to_mark() {
 }
 
 #[test]
-fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
+fn among_several_ledgers_a_command_uses_only_the_named_one() {
     on_machines(1, &[], |machines| {
         leave_ledger(machines, "--data-dir other");
         machines.start_node(
@@ -335,7 +335,9 @@ fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
         start_blocked_mark(machines);
         machines.start_node("n1", "stegcluster serve --data-dir other");
         machines.wait_healthy("n1");
-        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR={NODE_DIR} {MARK}"), 0, &[]);
+        let mark_in = |dir: &str| format!("STEGCLUSTER_DATA_DIR={dir} {MARK}");
+        machines.check("n1", &mark_in(NODE_DIR), 1, &["another ledger", NODE_DIR]);
+        machines.check("n1", &mark_in("other"), 0, &[]);
         machines.check("n1", "stegcluster records list --servers 127.0.0.1", 0, &["Ida"]);
         machines.check("n1", "cat gate >copy.jpg", 0, &[]);
         machines.join_background();
@@ -350,7 +352,7 @@ fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
             &["Tom"],
         );
         machines.check("n1", &list_in("other"), 0, &["Ida"]);
-        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir"]);
+        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir", NODE_DIR]);
 
         machines.start_node("n1", "stegcluster serve --local 2 --data-dir kept >>log");
         machines.wait_healthy("n1");
@@ -363,25 +365,47 @@ fn among_several_ledgers_a_running_serve_comes_first_and_then_the_named_one() {
 }
 
 #[test]
-fn erasure_backup_and_key_rotation_refuse_while_running_nodes_hide_the_users_ledger() {
+fn ledger_commands_refuse_while_running_nodes_hide_the_users_ledger() {
     for serve in ["--local 2 --data-dir kept", "--init --data-dir other"] {
         on_machines(1, &[], |machines| {
             machines.check("n1", &format!("{MARK} --init"), 0, &[]);
             machines.start_node("n1", &format!("stegcluster serve {serve} >>log"));
             machines.wait_healthy("n1");
             let forget = "stegcluster records forget --for Ida --yes";
-            let backup = "stegcluster backup create --out ledger.jsonl";
-            for line in [forget, backup, "stegcluster keys rotate"] {
+            for line in [
+                forget,
+                "stegcluster mark photo.jpg --for Tom",
+                "stegcluster trace photo.Tom.jpg",
+                "stegcluster records list",
+                "stegcluster backup create --out ledger.jsonl",
+                "stegcluster backup restore ledger.jsonl",
+                "stegcluster keys rotate",
+            ] {
                 machines.check("n1", line, 1, &["another ledger", NODE_DIR]);
                 machines.check("n1", &format!("{line} --servers 127.0.0.1"), 0, &[]);
             }
-            machines.check("n1", TRACE, 3, &["another ledger", NODE_DIR]);
 
             assert!(machines.stop_nodes("n1"));
-            let other = format!("STEGCLUSTER_DATA_DIR={NODE_DIR} {forget}");
-            machines.check("n1", &other, 0, &["recipients 1"]);
+            machines.start_node("n1", &format!("stegcluster serve --data-dir {NODE_DIR}"));
+            machines.wait_healthy("n1");
+            machines.check("n1", forget, 0, &["recipients 1"]);
         });
     }
+}
+
+#[test]
+fn ledger_of_a_stopped_member_is_not_hidden_either() {
+    on_machines(3, &[], |machines| {
+        for machine in FOUNDERS {
+            machines.start_listed_node(machine);
+        }
+        machines.wait_formed();
+        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
+        machines.start_node("n1", "stegcluster serve --local 1 --data-dir kept >>log");
+        machines.wait_healthy("n1");
+        let forget = "stegcluster records forget --for Ida --yes";
+        machines.check("n1", forget, 1, &["another ledger", NODE_DIR]);
+    });
 }
 
 #[test]

@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::files::{EscapedPath as _, first_line};
 use crate::flags::help::CONNECTION;
-use crate::on_demand::{self, LedgerChoice};
+use crate::on_demand::{self, InitArgs, NewLedger};
 use crate::{interrupt, output};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
@@ -209,13 +209,18 @@ impl ServersArgs {
 
     /// Like [`Self::cluster`], but prefers the machine's real ledger to a temporary cluster. Runs
     /// the user's single node if it is stopped.
-    pub fn ledger_cluster(&self, choice: LedgerChoice) -> anyhow::Result<Cluster> {
-        on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), choice)
+    pub fn ledger_cluster(&self) -> anyhow::Result<Cluster> {
+        on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), NewLedger::Never)
+    }
+
+    /// Like [`Self::ledger_cluster`], but lets the user begin a ledger if the machine has none.
+    pub fn ledger_cluster_or_new(&self, init: InitArgs) -> anyhow::Result<Cluster> {
+        on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), init.into())
     }
 
     /// Returns a client of the ledger that Ctrl-C cancels.
     pub fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
-        Ok(connect(self.ledger_cluster(LedgerChoice::Existing)?.ledger_servers()?, timeout))
+        Ok(connect(self.ledger_cluster()?.ledger_servers()?, timeout))
     }
 }
 

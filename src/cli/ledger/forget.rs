@@ -12,7 +12,6 @@ use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
 use crate::image::original_list::{ForgottenPaths, OriginalList};
-use crate::on_demand::LedgerChoice;
 use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups
@@ -58,8 +57,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
-    let cluster = servers.ledger_cluster(LedgerChoice::Unambiguous)?;
-    let client = connect(cluster.private_admin_servers()?, timeout);
+    let client = connect(servers.ledger_cluster()?.private_admin_servers()?, timeout);
     require_quorum(&client)?;
     let request = ForgetRequest { recipient: args.recipient, exact: false, preview: false };
     let response = client.with_attempt_timeout(timeout).forget(&request);

@@ -7,7 +7,6 @@ use stegcluster_api::keys::{KeyInfo, KeysResponse};
 
 use crate::exit;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
-use crate::on_demand::LedgerChoice;
 use crate::output;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,8 +73,7 @@ pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
             output::emit(common.json, &keys, table)?;
         }
         KeysCommand::Rotate(common) => {
-            let cluster = common.servers.ledger_cluster(LedgerChoice::Unambiguous)?;
-            let client = connect(cluster.admin_servers()?, TIMEOUT);
+            let client = connect(common.servers.ledger_cluster()?.admin_servers()?, TIMEOUT);
             require_quorum(&client)?;
             output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + ADVICE)?;
         }

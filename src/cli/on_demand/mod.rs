@@ -8,7 +8,7 @@ pub mod claim;
 pub mod node;
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_config::on_demand::{self, NoStart};
-use stegcluster_config::stored::PeerHistory;
+use stegcluster_config::resolve::Layers;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Layer, ServeConfig, Start, UserNodes, resolve};
+use stegcluster_config::{ConfigError, Layer, ServeConfig, Start, resolve};
 use stegcluster_ops::discovery::{Cluster, DiscoveryError, SeedServers};
 use stegcluster_ops::own_node::OwnNode;
 use stegcluster_platform::clock;
@@ -47,24 +47,14 @@ const UNUSED_CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The node that this command uses, until [`release`].
 static CLAIMED: Mutex<Option<ClaimedNode>> = Mutex::new(None);
 
-/// Which ledger a command accepts.
+/// What a command does on a machine without a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LedgerChoice {
-    /// That of the running nodes, or else that of the user's single node.
-    Existing,
-    /// Like `Existing`, unless the running nodes hide another ledger of the user. An erasure, a
-    /// backup or a new key in the wrong ledger would look like a success.
-    Unambiguous,
-    /// Also a new one, if the user agrees on a terminal.
-    NewIfConfirmed,
-    /// Also a new one, because the user has given `--init`.
-    NewIfMissing,
-}
-
-impl LedgerChoice {
-    fn allows_new(self) -> bool {
-        matches!(self, Self::NewIfConfirmed | Self::NewIfMissing)
-    }
+pub enum NewLedger {
+    Never,
+    /// It asks the user, if it has a terminal.
+    Ask,
+    /// It begins one, because the user has given `--init`.
+    Begin,
 }
 
 /// The flag of the commands that can begin a ledger.
@@ -78,9 +68,9 @@ pub struct InitArgs {
     init: bool,
 }
 
-impl From<InitArgs> for LedgerChoice {
+impl From<InitArgs> for NewLedger {
     fn from(args: InitArgs) -> Self {
-        if args.init { Self::NewIfMissing } else { Self::NewIfConfirmed }
+        if args.init { Self::Begin } else { Self::Ask }
     }
 }
 
@@ -106,30 +96,6 @@ pub enum NoLedger {
     Ambiguous(Box<NoStart>),
 }
 
-/// A stopped single node in a default data directory, whose ledger the running nodes hide.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "you have another ledger in {}, which the running nodes lack. To use theirs, name one of them \
-     with --servers. To use the other, stop them, and set STEGCLUSTER_DATA_DIR to that directory",
-    .0.escaped()
-)]
-struct HiddenLedger(PathBuf);
-
-/// Returns the ledger that the user may mean instead of the one that `serve` runs.
-fn hidden_ledger() -> Option<HiddenLedger> {
-    let served: Vec<_> = local_node::processes().into_iter().filter(is_served).collect();
-    if served.is_empty() {
-        return None;
-    }
-    for member in UserNodes::find(UserDirs::of_this_process()).members() {
-        let runs = served.iter().any(|process| process.is_in(&member.dir));
-        if member.history == PeerHistory::Single && !runs {
-            return Some(HiddenLedger(member.dir.clone()));
-        }
-    }
-    None
-}
-
 struct ClaimedNode {
     claim: Claim,
     node: LocalNode,
@@ -141,7 +107,7 @@ struct ClaimedNode {
 pub fn ledger_cluster(
     seeds: &SeedServers,
     config: Option<&Path>,
-    choice: LedgerChoice,
+    new_ledger: NewLedger,
 ) -> Result<Cluster> {
     if seeds.configured.is_some() {
         return Ok(seeds.wait_for_ledger()?);
@@ -155,12 +121,11 @@ pub fn ledger_cluster(
     }
     let found = find_served(seeds);
     if !lacks_ledger(&found) {
-        match hidden_ledger() {
-            Some(hidden) if choice == LedgerChoice::Unambiguous => return Err(hidden.into()),
-            Some(hidden) => output::error(&hidden),
-            None => {}
+        let cluster = found?;
+        if let Some(running) = cluster.best().and_then(|status| status.cluster_uuid) {
+            on_demand::check_no_hidden_ledger(&layers(config)?, running)?;
         }
-        return Ok(found?);
+        return Ok(cluster);
     }
     match plan(config) {
         // Another command has begun the ledger meanwhile, or its `serve` has ended.
@@ -173,20 +138,17 @@ pub fn ledger_cluster(
         Err(cause) if matches!(*cause, NoStart::SeveralLedgers { .. }) => {
             Err(NoLedger::Ambiguous(cause).into())
         }
-        Ok(_) if !choice.allows_new() => found.map_err(|_| NoLedger::Missing.into()),
-        Err(_) if !choice.allows_new() => Ok(found?),
+        Ok(_) if new_ledger == NewLedger::Never => found.map_err(|_| NoLedger::Missing.into()),
+        Err(_) if new_ledger == NewLedger::Never => Ok(found?),
         Ok(ServeConfig { data_dir, .. }) => {
-            if choice == LedgerChoice::NewIfConfirmed && !ask(&data_dir)? {
+            if new_ledger == NewLedger::Ask && !ask(&data_dir)? {
                 // A trial explains by itself why it keeps no records.
                 return found.map_err(|_| NoLedger::Undecided.into());
             }
             begin(seeds, args)
         }
         // The usual message names a node that can be started.
-        Err(_)
-            if choice == LedgerChoice::NewIfConfirmed
-                && OwnNode::not_running() != OwnNode::Unknown =>
-        {
+        Err(_) if new_ledger == NewLedger::Ask && OwnNode::not_running() != OwnNode::Unknown => {
             Ok(found?)
         }
         Err(cause) => Err(NoLedger::Refused(cause).into()),
@@ -230,8 +192,11 @@ fn on_demand_node(processes: &[LocalNode], dir: &Path) -> Option<LocalNode> {
 }
 
 fn plan(config: Option<&Path>) -> Result<ServeConfig, Box<NoStart>> {
-    let layers = resolve::read_layers(Layer::default(), config, environment::variables());
-    on_demand::plan(layers.map_err(NoStart::from)?)
+    on_demand::plan(layers(config).map_err(NoStart::from)?)
+}
+
+fn layers(config: Option<&Path>) -> Result<Layers, ConfigError> {
+    resolve::read_layers(Layer::default(), config, environment::variables())
 }
 
 /// Returns true if discovery has `found` nothing, or only a temporary trial.

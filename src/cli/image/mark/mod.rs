@@ -263,7 +263,7 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     }
     let manifests = open_manifests(args, &delivery, &jobs)?;
     use_listed_paths(&mut jobs, &recipients, &manifests);
-    let cluster = args.servers.ledger_cluster(args.init.into())?;
+    let cluster = args.servers.ledger_cluster_or_new(args.init)?;
     let client = watermark_client(&cluster)?;
     for (root, manifest) in &manifests {
         let is_replaced = |path: &&Path| args.force || !path.exists();

@@ -32,7 +32,6 @@ use super::batch::{Batch, BatchImage, Job, Messages, NOT_AN_IMAGE, Processed};
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
 use crate::flags::servers::{ServersArgs, watermark_client};
-use crate::on_demand::LedgerChoice;
 use crate::output;
 use crate::output::destination::Destination;
 
@@ -126,7 +125,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let cluster = args.servers.ledger_cluster(LedgerChoice::Existing)?;
+    let cluster = args.servers.ledger_cluster()?;
     // The requests stay with one node, because each has references of its own.
     let client = watermark_client(&cluster)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };

@@ -22,7 +22,6 @@ use super::{tell_single_node, verify};
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
-use crate::on_demand::LedgerChoice;
 use crate::output;
 use crate::output::destination::Destination;
 
@@ -104,7 +103,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
-    let cluster = args.servers.ledger_cluster(LedgerChoice::Unambiguous)?;
+    let cluster = args.servers.ledger_cluster()?;
     let client = connect(sources(args, &cluster)?, ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let members = survey(&cluster, &client);

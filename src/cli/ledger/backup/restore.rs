@@ -79,7 +79,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let cluster = args.servers.ledger_cluster(args.init.into())?;
+    let cluster = args.servers.ledger_cluster_or_new(args.init)?;
     let client = connect(cluster.private_admin_servers()?, ATTEMPT_TIMEOUT);
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);

@@ -58,26 +58,44 @@ pub enum NoStart {
     Settings(#[from] ConfigError),
 }
 
-/// The user's ledger is in this directory, but the running nodes have another one.
+/// The running nodes have another ledger than the one that the user means.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "you have another ledger in {}, which the running nodes lack. To use theirs, name one of them \
-     with --servers. To use the other, stop them, and {}",
-    .0.display(),
-    Step::StartHere(NodeRef::in_dir(.0))
-)]
-pub struct HiddenLedger(PathBuf);
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum HiddenLedger {
+    #[error(
+        "you have another ledger in {}, which the running nodes lack. To use their ledger, name one \
+         of them with --servers. If you no longer need yours, or if `recover` has replaced it, {}. \
+         To use yours, stop the running nodes, and {}",
+        .0.display(),
+        Step::SetAside(NodeRef::in_dir(.0)),
+        Step::StartHere(NodeRef::in_dir(.0))
+    )]
+    InDefaultPlace(PathBuf),
+    #[error(
+        "{origin} names the data directory {}, but the running nodes have another ledger. To use \
+         their ledger, name one of them with --servers. Otherwise stop them",
+        dir.display()
+    )]
+    Named { origin: String, dir: PathBuf },
+}
 
 /// Checks that the `running` cluster has the user's ledger, which is in the directory of the setting
 /// `data_dir`, or else in a default one. With another ledger, an erasure, a backup or a trace would
 /// succeed with a wrong result. Blocks on the disk.
 pub fn check_no_hidden_ledger(layers: &Layers, running: ClusterUuid) -> Result<(), HiddenLedger> {
-    let own = match layers.environment.over(&layers.file).text("data_dir") {
-        Some(setting) => members_at(Path::new(setting)),
-        None => UserNodes::find(layers.user_dirs.clone()).defaults,
-    };
-    match own.into_iter().find(|stored| stored.cluster().is_some_and(|it| it != running)) {
-        Some(stored) => Err(HiddenLedger(stored.dir)),
+    // A user may be unable to read the cluster's id, as in the directory of the package's node.
+    let is_other = |stored: &Stored| stored.cluster().is_some_and(|cluster| cluster != running);
+    let given = layers.environment.over(&layers.file);
+    if let Some(dir) = given.text("data_dir").map(PathBuf::from) {
+        // `serve --local` keeps its nodes in subdirectories.
+        let members = [members_at(&dir), members_at(&dir.join("{id}"))].concat();
+        if members.iter().all(is_other) {
+            return Err(HiddenLedger::Named { origin: given.source("data_dir").to_string(), dir });
+        }
+        return Ok(());
+    }
+    match UserNodes::find(layers.user_dirs.clone()).defaults.into_iter().find(is_other) {
+        Some(stored) => Err(HiddenLedger::InDefaultPlace(stored.dir)),
         None => Ok(()),
     }
 }

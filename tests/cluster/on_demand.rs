@@ -91,7 +91,8 @@ fn commands_share_the_node_and_serve_waits_for_them() {
         machines.start_node("n1", "stegcluster serve");
         machines.wait_logged(&["this node starts when that command ends"]);
         machines.check("n1", MARK, 0, &[]);
-        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=other {TRACE}"), 0, &["made for Ida"]);
+        machines.check("n1", TRACE, 0, &["made for Ida"]);
+        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=typo {TRACE}"), 1, &["another ledger"]);
         machines.check("n1", "cat gate >copy.jpg", 0, &[]);
         machines.join_background();
         assert_eq!(machines.wait_healthy("n1").own().unwrap().http_port, 8081);
@@ -405,6 +406,9 @@ fn ledger_of_a_stopped_member_is_not_hidden_either() {
         machines.wait_healthy("n1");
         let forget = "stegcluster records forget --for Ida --yes";
         machines.check("n1", forget, 1, &["another ledger", NODE_DIR]);
+        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=kept {forget}"), 0, &[]);
+        machines.check("n1", &format!("stegcluster start-over --data-dir {NODE_DIR}"), 0, &[]);
+        machines.check("n1", "stegcluster records list", 0, &[]);
     });
 }
 

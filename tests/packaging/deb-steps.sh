@@ -192,6 +192,10 @@ trace_copy legal
 step "9/9 Purge the package while its nodes run: the secret stays too"
 package --purge stegcluster
 check_purged
+grep 'kept /etc/stegcluster' dpkg.log || fail "purge did not say where the secret stays"
 cmp secret /etc/stegcluster/secret || fail "purge did not keep the secret"
+for node in "${nodes[@]}"; do
+  [ -s "/var/lib/stegcluster/$node/identity.json" ] || fail "purge did not keep the data of $node"
+done
 
 step "The package test passed"

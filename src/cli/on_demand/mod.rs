@@ -86,8 +86,10 @@ pub enum NoLedger {
     Undecided,
     #[error(
         "no node runs on this host, and it has no ledger. If your cluster runs on other machines, \
-         give their addresses with --servers. If all of your data is lost, run `stegcluster backup \
-         restore FILE` with your newest backup"
+         give their addresses with --servers. If this machine was a member and has lost its data, \
+         {}. If no machine has the ledger any more, run `stegcluster backup restore FILE` with your \
+         newest backup",
+        Step::Invite(None)
     )]
     Missing,
     #[error("no node runs on this host, and no ledger was begun: {0}")]
@@ -155,8 +157,8 @@ pub fn ledger_cluster(
     }
 }
 
-/// Returns true for a process of `serve` with a lasting ledger. Commands prefer it to any data
-/// directory that their settings name.
+/// Returns true for a process of `serve` with a lasting ledger. While one runs, no command starts a
+/// node.
 fn is_served(process: &LocalNode) -> bool {
     process.is_trusted && !process.is_temporary && process.kind != ProcessKind::OnDemand
 }

@@ -34,7 +34,7 @@ use crate::output::destination::Destination;
 /// By default, the file is all that a restore needs, so whoever has it can forge copies. The
 /// watermark keys in it are encrypted only if you give this command or the nodes a
 /// --cluster-secret-file. A restore then needs that file too. The command also prints the backup's
-/// head, a hash of its content. Keep the head for `backup verify --head`.
+/// head, a hash of its content. Keep the head apart from the backup, for `backup verify --head`.
 ///
 /// Exit code 0 means that the backup has all keys, and all records that the reachable nodes had
 /// confirmed as stored. If something is missing, the exit code is 1, and the rest is saved as

@@ -81,8 +81,8 @@ pub struct FailoverDrillArgs {
     #[arg(long, short)]
     yes: bool,
     /// Proceed even if the other nodes have no quorum (more than half of the voting nodes) without
-    /// the leader, so that the cluster cannot store records while the leader is down. Such an outage
-    /// does not fail the drill
+    /// the leader, so that the cluster cannot store records while the leader is down. Such an
+    /// outage does not fail the drill
     #[arg(long, help_heading = FAULTS, hide_short_help = true)]
     allow_outage: bool,
     /// Also show the steps of each failover, the medians, and the checks

@@ -79,9 +79,9 @@ pub enum HiddenLedger {
     Named { origin: String, dir: PathBuf },
 }
 
-/// Checks that the `running` cluster has the user's ledger, which is in the directory of the setting
-/// `data_dir`, or else in a default one. With another ledger, an erasure, a backup or a trace would
-/// succeed with a wrong result. Blocks on the disk.
+/// Checks that the `running` cluster has the user's ledger, which is in the directory of the
+/// setting `data_dir`, or else in a default one. With another ledger, an erasure, a backup or a
+/// trace would succeed with a wrong result. Blocks on the disk.
 pub fn check_no_hidden_ledger(layers: &Layers, running: ClusterUuid) -> Result<(), HiddenLedger> {
     // A user may be unable to read the cluster's id, as in the directory of the package's node.
     let is_other = |stored: &Stored| stored.cluster().is_some_and(|cluster| cluster != running);

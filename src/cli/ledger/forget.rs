@@ -18,8 +18,8 @@ use crate::output;
 ///
 /// This cannot be undone. The recipient's mail address is erased with the name. If the name fits
 /// several people, the command lists them, and erases nothing. A similar name, such as "Anna Berg
-/// (Reuters)" for "Anna Berg", may be another person. If the command finds such names, it erases only
-/// the name that you gave, lists up to ten of them, and exits with 1.
+/// (Reuters)" for "Anna Berg", may be another person. If the command finds such names, it erases
+/// only the name that you gave, lists up to ten of them, and exits with 1.
 ///
 /// If an image's title contains the name or the whole address, that title is erased too. In other
 /// recipients' records, this needs the name as a whole word: "anna" does not erase "savanna.jpg".

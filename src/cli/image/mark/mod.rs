@@ -74,9 +74,9 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// a command makes only the missing copies. If two copies would get the same path, the command
 /// makes no copies at all.
 ///
-/// The command prefers your own node on this machine. Otherwise your images go only to nodes that you
-/// have named (as with --servers), and to nodes that use HTTPS. To use a node on another machine, you
-/// normally need a token (--token-file).
+/// The command prefers your own node on this machine. Otherwise your images go only to nodes that
+/// you have named (as with --servers), and to nodes that use HTTPS. To use a node on another
+/// machine, you normally need a token (--token-file).
 ///
 /// `mark` tests whether it can read each watermark: in the copy as an image viewer displays it,
 /// after a simulated upload, and after a change of brightness. If the watermark is weak, the copy

@@ -12,31 +12,39 @@ import re
 import shutil
 import subprocess
 import tempfile
+import time
 
-from playwright.sync_api import Browser, sync_playwright
+from playwright.sync_api import Browser, CDPSession, sync_playwright
 
-TIMEOUT_MS = 200_000
+TIMEOUT_S = 200
+SAMPLE_INTERVAL_MS = 20
 
 
-def embed(browser: Browser, reader: pathlib.Path, cover: pathlib.Path) -> None:
+def tab_mib(session: CDPSession) -> float:
+    """Returns the peak of the largest renderer. Chromium resets such peaks, so one sample is not enough."""
+    peaks_kib = []
+    for process in session.send("SystemInfo.getProcessInfo")["processInfo"]:
+        if process["type"] == "renderer":
+            status = pathlib.Path(f"/proc/{process['id']}/status").read_text()
+            peaks_kib += map(int, re.findall(r"^VmHWM:\s+(\d+)", status, re.M))
+    return max(peaks_kib) / 1024
+
+
+def embed_peak_mib(browser: Browser, reader: pathlib.Path, cover: pathlib.Path) -> float:
+    session = browser.new_browser_cdp_session()
     page = browser.new_page()
     page.goto(f"{reader.as_uri()}#/embed")
-    page.set_input_files("#cover", cover)
     page.fill("#message", "meet at noon")
+    page.set_input_files("#cover", cover)
     page.click("#embed")
-    page.wait_for_selector("#save-image:visible, #error:visible", timeout=TIMEOUT_MS)
-    if page.is_visible("#error"):
-        raise SystemExit(f"{cover}: {page.inner_text('#error')}")
-
-
-def peak_mib(pid: int) -> float:
-    status = pathlib.Path(f"/proc/{pid}/status").read_text()
-    return int(re.findall(r"^VmHWM:\s+(\d+)", status, re.M)[0]) / 1024
-
-
-def tab_peak_mib(browser: Browser) -> float:
-    processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")["processInfo"]
-    return max(peak_mib(process["id"]) for process in processes if process["type"] == "renderer")
+    peak_mib = 0.0
+    deadline = time.monotonic() + TIMEOUT_S
+    while not page.is_visible("#save-image"):
+        if page.is_visible("#error") or time.monotonic() > deadline:
+            raise SystemExit(f"{cover}: no stego image. {page.inner_text('#error')}")
+        peak_mib = max(peak_mib, tab_mib(session))
+        page.wait_for_timeout(SAMPLE_INTERVAL_MS)
+    return max(peak_mib, tab_mib(session))
 
 
 def main() -> None:
@@ -49,10 +57,8 @@ def main() -> None:
         subprocess.run([options.binary, "reader", "--out", reader], check=True, capture_output=True)
         print(f"the page: {reader.stat().st_size / 1e6:.2f} MB")
         for cover in options.covers:
-            # A process never lowers its peak, so each cover gets a new browser.
             with playwright.chromium.launch(executable_path=shutil.which("chromium")) as browser:
-                embed(browser, reader, cover)
-                print(f"{cover.name}: {tab_peak_mib(browser):.0f} MiB in Chromium {browser.version}")
+                print(f"{cover.name}: {embed_peak_mib(browser, reader, cover):.0f} MiB in Chromium {browser.version}")
 
 
 if __name__ == "__main__":

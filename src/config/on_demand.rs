@@ -73,7 +73,8 @@ pub enum HiddenLedger {
     InDefaultPlace(PathBuf),
     #[error(
         "{origin} names the data directory {}, but the running nodes have another ledger. To use \
-         their ledger, name one of them with --servers. Otherwise stop them",
+         their ledger, name one of them with --servers. Otherwise correct that setting, or stop \
+         those nodes",
         dir.display()
     )]
     Named { origin: String, dir: PathBuf },
@@ -87,8 +88,11 @@ pub fn check_no_hidden_ledger(layers: &Layers, running: ClusterUuid) -> Result<(
     let is_other = |stored: &Stored| stored.cluster().is_some_and(|cluster| cluster != running);
     let given = layers.environment.over(&layers.file);
     if let Some(dir) = given.text("data_dir").map(PathBuf::from) {
-        // `serve --local` keeps its nodes in subdirectories.
-        let members = [members_at(&dir), members_at(&dir.join("{id}"))].concat();
+        let mut members = members_at(&dir);
+        if members.is_empty() {
+            // `serve --local` keeps its nodes in subdirectories.
+            members = members_at(&dir.join("{id}"));
+        }
         if members.iter().all(is_other) {
             return Err(HiddenLedger::Named { origin: given.source("data_dir").to_string(), dir });
         }

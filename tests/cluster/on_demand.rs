@@ -395,6 +395,17 @@ fn ledger_commands_refuse_while_running_nodes_hide_the_users_ledger() {
 }
 
 #[test]
+fn ledger_in_a_subdirectory_does_not_pass_for_the_named_one() {
+    on_machines(1, &[], |machines| {
+        leave_ledger(machines, "--data-dir outer");
+        machines.start_node("n1", "stegcluster serve --init --data-dir outer/n1");
+        machines.wait_healthy("n1");
+        let forget = "STEGCLUSTER_DATA_DIR=outer stegcluster records forget --for Ida --yes";
+        machines.check("n1", forget, 1, &["another ledger"]);
+    });
+}
+
+#[test]
 fn ledger_of_a_stopped_member_is_not_hidden_either() {
     on_machines(3, &[], |machines| {
         for machine in FOUNDERS {

@@ -23,7 +23,7 @@ cd "$(dirname "$0")/../.." || exit
 trap 'exit 130' INT
 
 # The previous release, from which `upgrade` and `deb` start.
-OLD_COMMIT=733b3e68
+OLD_COMMIT=149bab67
 ALL_STEPS="static guide upgrade reader pictures package deb container kubernetes sim"
 
 setup=packaging/scripts/setup.sh

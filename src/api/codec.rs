@@ -21,6 +21,9 @@ pub const DURABILITY: &str = "x-durability";
 /// The request header with a client's random number for one attempt of a request. `/healthz` says
 /// whether the node is working on the attempt with that number.
 pub const ATTEMPT: &str = "x-attempt";
+/// The request header with the id of the cluster that the client means. A node of another cluster
+/// refuses the request.
+pub const CLUSTER_ID: &str = "x-cluster-id";
 /// The request header with the secret that seals the keys in a backup.
 pub const BACKUP_SECRET: &str = "x-backup-secret";
 

@@ -167,6 +167,14 @@ pub struct ClusterUuid(pub Uuid);
 
 display_as_json!(ClusterUuid);
 
+impl FromStr for ClusterUuid {
+    type Err = uuid::Error;
+
+    fn from_str(text: &str) -> Result<Self, uuid::Error> {
+        text.parse().map(Self)
+    }
+}
+
 /// Identifies a data directory. Generated once when the directory is created, so a node with a
 /// wiped disk is a new instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]

@@ -26,6 +26,8 @@ pub enum Code {
     RequestTimeout,
     /// A different request has already used this id.
     IdempotencyConflict,
+    /// The node belongs to another cluster than the one in `X-Cluster-Id`.
+    OtherCluster,
     /// The secret does not fit into the cover.
     CoverTooSmall,
     /// The image has too few pixels for a watermark.

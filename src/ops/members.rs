@@ -276,6 +276,9 @@ impl MemberChange {
     ) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
+        // The node at that address may belong to another cluster, which only its status tells.
+        let any_cluster = self.client.servers().clone().in_cluster(None);
+        let probe = Client::new(any_cluster, RetryPolicy::default(), self.client.stop_signal().clone());
         let mut responses = self.client.statuses(STATUS_TIMEOUT);
         let best = health::most_current(responses.iter().flatten()).cloned();
         let first = responses.swap_remove(0);
@@ -308,7 +311,7 @@ impl MemberChange {
             }
         };
         self.wait(&format!("waiting for {name} to become a member"), |status| {
-            let own = match self.client.status(server, STATUS_TIMEOUT) {
+            let own = match probe.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
                     log(format!("waiting for {name}; {}", start_advice(new, status, &secret)));

@@ -134,6 +134,7 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = parse_json(body).ok();
         let (code, message) = match problem {
+            Some(Problem { code: Code::OtherCluster, .. }) => return Self::other_cluster(server),
             Some(Problem { code: Code::Unauthorized, error, .. }) => (
                 Some(Code::Unauthorized),
                 format!("{error}; to give this command a token, use --token-file"),
@@ -146,6 +147,12 @@ impl ClientError {
             }
         };
         Self::Rejected { server: server.to_owned(), status, code, message, retry_after }
+    }
+
+    /// Returns the error for a node that is not of the cluster that the command means.
+    pub(crate) fn other_cluster(server: &str) -> Self {
+        let cause = "the node at this address does not belong to this cluster".to_owned();
+        Self::Untrusted { server: server.to_owned(), cause }
     }
 
     /// Explains why the node that sent `status` has no quorum, and what to do.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use derive_more::Display;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::local_node;
@@ -215,6 +215,8 @@ impl AdminRelay {
 pub struct Servers {
     list: Vec<Server>,
     token: Option<Token>,
+    /// See [`Servers::in_cluster`].
+    pub(crate) cluster: Option<ClusterUuid>,
     /// The certificates that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
@@ -227,10 +229,10 @@ impl Servers {
     pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ParseServerError> {
         let list = dedup(servers);
         if list.is_empty() {
-            Err(ParseServerError::None)
-        } else {
-            Ok(Self { list, token: None, roots: None, relays: Vec::new(), slack: Duration::ZERO })
+            return Err(ParseServerError::None);
         }
+        let slack = Duration::ZERO;
+        Ok(Self { list, token: None, cluster: None, roots: None, relays: Vec::new(), slack })
     }
 
     /// Returns the servers that match `predicate`, or all servers if none matches.
@@ -262,6 +264,11 @@ impl Servers {
     /// Sends admin requests through `relays`. Any other request to one of them has its token too.
     pub fn with_relays(self, relays: Vec<AdminRelay>) -> Self {
         Self { relays, ..self }
+    }
+
+    /// Names `cluster` in each request, so that a node of any other cluster refuses it.
+    pub fn in_cluster(self, cluster: Option<ClusterUuid>) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Sets the token that the trusted servers get.

@@ -3,12 +3,14 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use stegcluster_api::codec::{ATTEMPT, DURABILITY};
+use stegcluster_api::codec::{ATTEMPT, CLUSTER_ID, DURABILITY};
+use stegcluster_api::ident::ClusterUuid;
 use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::dial::DialError;
-use ureq::http::Response;
-use ureq::http::header::CONTENT_LENGTH;
+use ureq::http::header::{CONTENT_LENGTH, HeaderValue};
+use ureq::http::{Request, Response};
+use ureq::middleware::{Middleware, MiddlewareNext};
 use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout};
 
 use super::connector::{ServerConnector, UntrustedServer};
@@ -115,6 +117,7 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
         .proxy(None)
         .timeout_connect(Some(connect_timeout))
         .middleware(DnsMiddleware::new(connect_timeout, servers, stop))
+        .middleware(ClusterHeader(servers.cluster))
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
@@ -122,6 +125,23 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
     let handle = agent.clone();
     stop.on_trigger(move || handle.shutdown());
     agent
+}
+
+/// Adds the header [`CLUSTER_ID`] to each request of an agent, if the cluster is known.
+struct ClusterHeader(Option<ClusterUuid>);
+
+impl Middleware for ClusterHeader {
+    fn handle(
+        &self,
+        mut request: Request<SendBody>,
+        next: MiddlewareNext,
+    ) -> Result<Response<Body>, ureq::Error> {
+        if let Some(cluster) = self.0 {
+            let value = HeaderValue::try_from(cluster.to_string()).expect("a UUID is ASCII");
+            request.headers_mut().insert(CLUSTER_ID, value);
+        }
+        next.handle(request)
+    }
 }
 
 /// Sends `request` once to the base URL `server`.

@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     /// Queries the `seeds`, filters their responses with `accept`, then queries the remaining
-    /// members.
+    /// members. Seeds that name no cluster keep the id of the one that responds.
     pub(super) fn query(
         seeds: Servers,
         origin: SeedOrigin,
@@ -71,7 +71,11 @@ impl Cluster {
     ) -> Self {
         let (seeds, responses) = fetch_from_seeds(seeds, timeout);
         let mut cluster = Self::new(seeds, origin);
-        for (server, response) in responses {
+        for (server, mut response) in responses {
+            let id = response.as_ref().ok().and_then(|status| status.cluster_uuid);
+            if id.zip(cluster.seeds.cluster).is_some_and(|(theirs, ours)| theirs != ours) {
+                response = Err(ClientError::other_cluster(server.url()));
+            }
             if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
             }
@@ -85,8 +89,7 @@ impl Cluster {
         for (server, mut response) in fetch_statuses(cluster.seeds.with_list(others), timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
-                let cause = "the node at this address does not belong to this cluster".to_owned();
-                response = Err(ClientError::Untrusted { server: server.to_string(), cause });
+                response = Err(ClientError::other_cluster(server.url()));
             }
             // A member speaks only for itself.
             let is_asked = |status: &ClusterStatus| {
@@ -97,6 +100,8 @@ impl Cluster {
                 cluster.add(server, response);
             }
         }
+        let met = cluster.statuses().flat_map(|status| status.cluster_uuid).all_equal_value().ok();
+        cluster.seeds.cluster = cluster.seeds.cluster.or(met);
         cluster
     }
 

@@ -21,14 +21,14 @@ pub(crate) const STARTUP_POLL: Duration = Duration::from_millis(100);
 /// Hardly any round trip exceeds the mean by this many mean deviations (K in RFC 6298).
 const RTO_VARIATIONS: f64 = 4.0;
 
-/// Fetches the status of all `servers` concurrently.
+/// Fetches the status of all `servers` concurrently, whichever cluster each belongs to.
 pub(crate) fn fetch_statuses(
     servers: Option<Servers>,
     timeout: Duration,
 ) -> Vec<(Server, StatusResult)> {
     let Some(servers) = servers else { return Vec::new() };
     let policy = RetryPolicy { connect_timeout: timeout / 2, ..RetryPolicy::default() };
-    let client = Client::new(servers, policy, StopSignal::new());
+    let client = Client::new(servers.in_cluster(None), policy, StopSignal::new());
     client.servers().iter().cloned().zip(client.statuses(timeout)).collect()
 }
 

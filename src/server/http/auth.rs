@@ -1,11 +1,13 @@
-//! Checks each request before routing: its origin ([`check_origin`]) and its token ([`authorize`]).
+//! Checks each request before routing: its origin ([`check_origin`]), the cluster that it means
+//! ([`check_cluster`]) and its token ([`authorize`]).
 
 use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
 use stegcluster_api::advice::Runner;
-use stegcluster_api::ident::TokenName;
+use stegcluster_api::codec::CLUSTER_ID;
+use stegcluster_api::ident::{ClusterUuid, TokenName};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::access::{Principal, Role};
 use stegcluster_platform::net::serve::remote_address;
@@ -14,7 +16,7 @@ use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::{ClientService, ServerState};
 use crate::scheduler::Requester;
-use crate::service::Clearance;
+use crate::service::{Clearance, NotReady};
 
 /// Who may use the private routes of a node that has no tokens file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,6 +111,22 @@ pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin
         // browser hides it from the page.
         Origin::Foreign if !(is_read && is_anonymous) || admin => Err(HttpError::ForeignOrigin),
         origin => Ok(origin),
+    }
+}
+
+/// Checks that this node belongs to the cluster that the request names, if it names one.
+pub(super) fn check_cluster(context: &ServerState, head: &Parts) -> Result<(), HttpError> {
+    let Some(value) = head.headers.get(CLUSTER_ID) else { return Ok(()) };
+    let text = String::from_utf8_lossy(value.as_bytes());
+    let meant: ClusterUuid = text.parse().map_err(HttpError::invalid("X-Cluster-Id"))?;
+    match context.service.status().cluster_uuid {
+        Some(own) if own == meant => Ok(()),
+        Some(_) => Err(HttpError::OtherCluster),
+        // This node may yet get into any cluster. Until then, it only says how it is.
+        None if required_role(&head.method, head.uri.path()) > Some(Role::Monitor) => {
+            Err(NotReady::Joining.into())
+        }
+        None => Ok(()),
     }
 }
 

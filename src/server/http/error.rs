@@ -112,6 +112,8 @@ pub enum HttpError {
          address in --peers. With --tokens, any name is accepted. Behind a proxy, set public_url"
     )]
     UnknownHost { host: String },
+    #[error("this node belongs to another cluster, which has another ledger")]
+    OtherCluster,
     #[error(
         "this node was paused by POST /admin/faults; use another node, or POST /admin/faults/end \
          with an admin token"
@@ -164,6 +166,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::NoToken { .. } | HttpError::NoNodeToken | HttpError::UnknownToken => {
             (S::UNAUTHORIZED, Code::Unauthorized)
         }
+        HttpError::OtherCluster => (S::MISDIRECTED_REQUEST, Code::OtherCluster),
         HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
         HttpError::NoSuchPath | HttpError::NoReader(_) => (S::NOT_FOUND, Code::NotFound),
         HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed),

@@ -212,6 +212,7 @@ impl ClientService {
 
     /// Authorizes the request and runs its route.
     async fn route(&self, mut head: Parts, credential: Credential, upload: Upload) -> HttpResult {
+        auth::check_cluster(&self.context, &head)?;
         let token = auth::authorize(&self.context, &head, &credential)?;
         let clearance = auth::clearance(&self.context, &credential);
         let requester = auth::requester(self, &head);

@@ -36,7 +36,9 @@ use crate::service::Service;
         a head of more than 16 KiB or 100 fields gets 431. Both have no body, and close the \
         connection. If too many connections are open, a new one gets 503, or 429 if its address \
         has too many. Any request may have the header `X-Request-Id`. If the request fails, the \
-        node logs it under that id."),
+        node logs it under that id. Any request may also have the header `X-Cluster-Id`, with the \
+        `cluster_uuid` of the status. A node of another cluster then responds with 421, before it \
+        reads the body."),
     servers((url = ".")),
     tags(
         (name = "Images", description = "Embed, extract, mark, trace and measure."),
@@ -188,7 +190,7 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
         *body = body["oneOf"][0].take();
     }
     let rules: [(bool, &[u16]); _] = [
-        (role.is_some(), &[401, 403, 429]),
+        (role.is_some(), &[401, 403, 421, 429]),
         (operation.get("parameters").is_some(), &[400, 414]),
         (operation.get("requestBody").is_some(), &[400, 408, 413]),
         (has_form, &[415]),
@@ -241,6 +243,7 @@ fn shared_responses() -> Value {
         (413, &[TooLarge, CoverTooSmall], "an input exceeds a limit, the memory or the capacity"),
         (414, &[TooLarge], &too_long),
         (415, &[NotAnImage], "the file is not a readable image"),
+        (421, &[OtherCluster], "the node is not of the cluster in `X-Cluster-Id`"),
         (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
         (
             429,

@@ -1109,6 +1109,30 @@ async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize,
 }
 
 #[tokio::test]
+async fn request_for_another_cluster_is_refused_before_its_token_and_its_body_matter() {
+    const OWN: &str = "00000000-0000-4000-8000-000000000001";
+    const OTHER: &str = "00000000-0000-4000-8000-000000000002";
+    let fixture = Fixture::new();
+    let send = async |method, path, cluster| {
+        let body = b"this is no form";
+        fixture.request(method, path, &[("x-cluster-id", cluster)], body).await
+    };
+    assert_eq!(send("GET", "/api/v1/status", OWN).await.status(), 200);
+    assert_eq!(send("POST", "/api/commit", OWN).await.problem().1, "not_ready");
+
+    fixture.node.status.send_modify(|it| Arc::make_mut(it).cluster_uuid = OWN.parse().ok());
+    assert_eq!(send("POST", "/api/commit", OWN).await.status(), 200);
+    assert_eq!(send("POST", "/api/commit", "mine").await.status(), 400);
+    for (method, path) in
+        [("POST", "/api/v1/mark"), ("POST", "/admin/forget"), ("GET", "/api/v1/status")]
+    {
+        let (status, code, message) = send(method, path, OTHER).await.problem();
+        assert_eq!((status, &*code), (421, "other_cluster"), "{path}");
+        assert!(!message.contains(OWN), "{message}");
+    }
+}
+
+#[tokio::test]
 async fn only_uploads_wait_for_memory() {
     let fixture = Fixture::new();
     let all = fixture.node.service.reserve_body(64 << 20).await.unwrap();

@@ -4,7 +4,7 @@
 import { NAMES_NEED_TOKEN, promptToken, refuseToken, tokenFor } from "./access.js";
 import { note, prose } from "./dom.js";
 import { sha256 } from "./sha256.js";
-import { isOwnMachine, state } from "./state.js";
+import { clusterHeader, isOwnMachine, state } from "./state.js";
 import { baseUrl, isGone, ownNode, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
 
@@ -55,7 +55,7 @@ class ApiError extends Error {
    * True if the cause is not in the request's files: the cluster is unavailable, or denies access.
    */
   get isTransient() {
-    return this.code === "unreachable" || [401, 403, 429, 503].includes(this.status);
+    return this.code === "unreachable" || [401, 403, 421, 429, 503].includes(this.status);
   }
 }
 
@@ -117,7 +117,7 @@ async function requestNode(node, path, { adminAction, isLost = isGone, headers =
       const streamed = await fetch(base + path, {
         ...init,
         // Identifies this page even if a proxy replaces `Host`. See `http/origin.rs`.
-        headers: { ...headers, ...auth, "X-Requested-With": "stegcluster" },
+        headers: { ...headers, ...auth, ...clusterHeader(), "X-Requested-With": "stegcluster" },
         cache: "no-store",
         redirect: "error",
         signal: AbortSignal.any([gone.signal, signal].filter(Boolean)),

@@ -40,6 +40,10 @@ export const state = {
   streams: new Map(),
   /** The name of the node whose status is shown. */
   primary: null,
+  /** The id of the first cluster that this page has met. Only a reload leaves that cluster. */
+  cluster: null,
+  /** True while the address of this page leads to a node of another cluster. */
+  isOtherCluster: false,
   /** The node that the page was loaded from. */
   home: null,
   /** `{own_node}` if the home node serves this browser no private routes, and otherwise null. */
@@ -51,6 +55,9 @@ export const state = {
   /** True while the home node refuses its events for want of a valid token. */
   lacksToken: false,
 };
+
+/** Returns the header with which a node of another cluster refuses a request. */
+export const clusterHeader = () => (state.cluster ? { "X-Cluster-Id": state.cluster } : {});
 
 /** When each node last announced that it freezes, by node name. */
 const frozenAt = new Map();

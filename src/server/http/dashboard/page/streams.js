@@ -11,7 +11,7 @@
 // streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
-import { emit, homeStatus, isAtNodePort, isFromSoloNode, isOwnMachine, isProxied, nodeUrl, nodes, senderOf, state, applyChange, applyStatus } from "./state.js";
+import { clusterHeader, emit, homeStatus, isAtNodePort, isFromSoloNode, isOwnMachine, isProxied, nodeUrl, nodes, senderOf, state, applyChange, applyStatus } from "./state.js";
 
 // A node sends something at least twice a second, but a frozen one keeps its connections open. So
 // the page counts the ticks without data. It counts no time, because a busy page reads its streams late.
@@ -103,7 +103,7 @@ class Stream {
       this.abort.abort();
       this.abort = null;
       if (isSuspended || this.isRenewing) continue;
-      if (this.home) state.lacksToken = status === 401;
+      if (this.home) Object.assign(state, { lacksToken: status === 401, isOtherCluster: status === 421 });
       this.setBroken();
       if (this.stopped) return;
       if (this.home && state.lacksToken) await waitForToken();
@@ -127,7 +127,7 @@ class Stream {
     this.isRenewing = false;
     const token = tokenFor(this.base);
     const response = await fetch(`${this.base}/cluster/events?traffic=1`, {
-      headers: token ? { Authorization: `Bearer ${token}` } : {},
+      headers: { ...(this.home ? clusterHeader() : {}), ...(token ? { Authorization: `Bearer ${token}` } : {}) },
       signal: this.abort.signal,
       cache: "no-store",
       redirect: "error",
@@ -149,6 +149,8 @@ class Stream {
   onEvent(event, data) {
     if (event === "status") {
       const status = JSON.parse(data);
+      if (this.home) state.cluster ??= status.cluster_uuid;
+      if (status.cluster_uuid && state.cluster && status.cluster_uuid !== state.cluster) throw new Error(`${status.node} belongs to another cluster`);
       if (this.home) this.setHome(status.node);
       else if (status.node === this.node) status.nodes = homeStatus().nodes.map((member) => reportOn(member, status));
       else throw new Error(`another node has the address of ${this.node}`);
@@ -172,6 +174,7 @@ class Stream {
     state.visitor = this.visitor;
     state.tokenAdvice = this.tokenAdvice;
     state.lacksToken = false;
+    state.isOtherCluster = false;
     if (this.node === node) return;
     // Behind a load balancer, the same URL may now lead to another node.
     if (state.streams.get(this.node) === this) state.streams.delete(this.node);

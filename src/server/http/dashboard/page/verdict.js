@@ -64,6 +64,7 @@ function singleNodeVerdict(node, isGood) {
 function verdict() {
   const { status } = state;
   if (state.lacksToken) return { tone: "warn", title: "This cluster requires an access token.", sentences: [] };
+  if (state.isOtherCluster) return { tone: "bad", title: "Another cluster now responds at this address.", sentences: ["Start the node of this page again, or reload the page to use the other cluster."] };
   if (!status) return { tone: "", title: "Connecting…", sentences: [] };
   const gone = `${state.home}, which served this page, does not respond.`;
   if (isSilent()) {

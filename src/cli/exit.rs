@@ -131,6 +131,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
             | DiscoveryError::OnlyTrialRuns { .. }
             | DiscoveryError::WouldLoseQuorum { .. }
             | DiscoveryError::NotOwnNode { .. }
+            | DiscoveryError::NoSocket { .. }
             | DiscoveryError::MembersNeedToken { .. }
             | DiscoveryError::NoAdminToken
             | DiscoveryError::VoterUnreachable { .. },

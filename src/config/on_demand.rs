@@ -1,8 +1,8 @@
 //! Decides whether a command may run this user's single node by itself. Begin with [`plan`], which
 //! changes nothing.
 //!
-//! Such an *on-demand node* is the one that `serve --init` would start. But it has no Raft port, its
-//! client port is a free one on loopback, and it saves no settings. If other nodes run instead,
+//! Such an *on-demand node* is the one that `serve --init` would start. But it has no ports, and it
+//! saves no settings. If other nodes run instead,
 //! [`check_no_hidden_ledger`] decides whether the command may use those.
 
 use std::net::{Ipv4Addr, SocketAddr};

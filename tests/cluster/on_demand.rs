@@ -84,8 +84,7 @@ fn commands_share_the_node_and_serve_waits_for_them() {
         machines.check("n1", &format!("set -o pipefail; {nested}"), 0, &["4 already there"]);
 
         start_blocked_mark(machines);
-        let ports = machines.check("n1", "ss -Htln", 0, &["127.0.0.1:"]);
-        assert!(ports.lines().count() == 1 && !ports.contains(":8081 "), "{ports}");
+        assert_eq!(machines.check("n1", "ss -Htln", 0, &[]), "");
         machines.check("n1", "stegcluster stop", 1, &["ends with that command"]);
         machines.check("n1", "stegcluster members invite", 4, &["no node runs"]);
         machines.start_node("n1", "stegcluster serve");

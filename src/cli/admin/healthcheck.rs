@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
-use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
+use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Servers, StopSignal};
 use stegcluster_platform::local_node;
 
 use crate::exit;
@@ -49,7 +49,8 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
     } else {
         let nodes = local_node::running();
         let servers = seeds.for_nodes(&nodes.iter().max_set_by_key(|node| node.is_trusted));
-        servers.context("no node runs on this host")?.with_token(None)
+        // Other clients need the node's port, so its Unix socket must not answer for it.
+        servers.context("no node runs on this host")?.told_by(Provenance::Hearsay).with_token(None)
     };
     let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     for server in client.servers().iter() {

@@ -15,13 +15,15 @@ use ureq::unversioned::transport::{
 };
 
 use super::servers::{Provenance, Server, Servers};
+use super::unix_transport::UnixTransport;
 
 /// A failed TLS handshake, with its cause. The request was not sent.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UntrustedServer(String);
 
-/// Connects with TCP, and with TLS for `https://`.
+/// Connects with TCP, and with TLS for `https://`. Without TLS, it reaches the user's own nodes only
+/// through their Unix sockets.
 #[derive(Debug)]
 pub(super) struct ServerConnector {
     tcp: TcpConnector,
@@ -36,11 +38,12 @@ impl ServerConnector {
     pub fn new(servers: &Servers) -> Self {
         let roots = servers.roots.clone().unwrap_or_default();
         let all = servers.iter().chain(servers.relays.iter().map(|relay| &relay.server));
+        let is_own = |server: &&Server| matches!(server.provenance(), Provenance::OwnNode(_));
         Self {
             tcp: TcpConnector::default(),
             has_authority: roots.has_authority(),
             tls: Arc::new(roots.client_config()),
-            own_nodes: all.filter(|it| it.provenance() == Provenance::OwnNode).cloned().collect(),
+            own_nodes: all.filter(is_own).cloned().collect(),
         }
     }
 
@@ -96,9 +99,16 @@ impl Connector for ServerConnector {
         chained: Option<()>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
         let address = details.uri.authority().map(|authority| authority.as_str());
-        if self.own_nodes.iter().any(|it| Some(it.address()) == address && !it.is_trusted()) {
+        let own = self.own_nodes.iter().find(|it| Some(it.address()) == address);
+        if own.is_some_and(|own| !own.is_trusted()) {
             let cause = io::Error::other("this machine no longer has its address");
             return Err(io::Error::other(DialError::Other(cause)).into());
+        }
+        if let Some(Provenance::OwnNode(key)) = own.map(Server::provenance)
+            && !details.needs_tls()
+        {
+            let key = key.ok_or_else(|| io::Error::other(UntrustedServer("it needs https://".into())))?;
+            return Ok(Some(UnixTransport::connect(key, details)?.boxed()));
         }
         let Some(tcp) = self.tcp.connect(details, chained)? else { return Ok(None) };
         if !details.needs_tls() {

@@ -18,6 +18,7 @@ mod test_run;
 mod text;
 mod token;
 mod transport;
+mod unix_transport;
 mod watchdog;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

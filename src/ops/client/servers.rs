@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::auth::RootCerts;
-use stegcluster_platform::local_node;
+use stegcluster_platform::local_node::http_socket::SocketKey;
+use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::net::{dns, own_address};
 use ureq::http::Uri;
 
@@ -24,6 +25,14 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const ROUND_TRIPS_PER_REQUEST: u32 = 4;
 /// TCP resends a lost connection request after this time (RFC 6298, section 2.1).
 const SYN_RETRANSMISSION: Duration = Duration::from_secs(1);
+
+/// Stands for an on-demand node, which has no port.
+const ON_DEMAND_URL: &str = "http://127.0.0.1:0";
+
+/// Returns what a message calls the server with this `url`.
+pub(super) fn label(url: &str) -> &str {
+    if url == ON_DEMAND_URL { "your node" } else { url }
+}
 
 /// An invalid server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +48,7 @@ pub enum ParseServerError {
 
 /// The client address of one node. Prints as its URL. Servers with the same URL are equal.
 #[derive(Debug, Clone, Display)]
-#[display("{url}")]
+#[display("{}", label(url))]
 pub struct Server {
     /// `http(s)://HOST:PORT`, with an optional reverse proxy path and no trailing slash.
     url: String,
@@ -53,8 +62,9 @@ pub struct Server {
 pub enum Provenance {
     /// The user has written it.
     User,
-    /// A node of the user has said on its Unix socket that it listens there.
-    OwnNode,
+    /// A node of the user has said on its Unix socket that it listens there. Requests without TLS
+    /// go through the socket with this key, because another account may have the port by now.
+    OwnNode(Option<SocketKey>),
     /// It is hearsay, such as a list of members, but the trusted certificates are the user's
     /// choice.
     Hearsay,
@@ -63,14 +73,35 @@ pub enum Provenance {
     Stranger,
 }
 
+impl Provenance {
+    /// Returns what the word of the user's own `node` is worth. Without a socket for HTTP or a
+    /// certificate, nothing tells who responds at its address.
+    pub fn of_own(node: &LocalNode) -> Self {
+        if node.http_socket.is_some() || node.certificate.is_some() {
+            Self::OwnNode(node.http_socket)
+        } else {
+            Self::Hearsay
+        }
+    }
+}
+
 impl Server {
+    /// Returns the user's own `node`, or `None` if it has announced an invalid address.
+    pub fn of_own(node: &LocalNode) -> Option<Self> {
+        let provenance = Provenance::of_own(node);
+        if node.kind == ProcessKind::OnDemand {
+            return Some(Self { url: ON_DEMAND_URL.to_owned(), bare: false, provenance });
+        }
+        Some(Self { provenance, ..node.address.parse().ok()? })
+    }
+
     /// Returns true if the server may get files, names, passphrases and tokens. No other code
     /// decides that.
     pub fn is_trusted(&self) -> bool {
         match self.provenance {
             Provenance::User => true,
             // The machine may have lost the address to another device.
-            Provenance::OwnNode => self.is_on_this_machine(),
+            Provenance::OwnNode(_) => self.is_on_this_machine(),
             Provenance::Hearsay => self.has_tls(),
             Provenance::Stranger => false,
         }
@@ -392,7 +423,7 @@ mod tests {
         let urls = ["127.0.0.1:1", "203.0.113.1:1", "https://203.0.113.1:1"];
         for (provenance, expected) in [
             (Provenance::User, [true, true, true]),
-            (Provenance::OwnNode, [true, false, false]),
+            (Provenance::OwnNode(None), [true, false, false]),
             (Provenance::Hearsay, [false, false, true]),
             (Provenance::Stranger, [false, false, false]),
         ] {

@@ -16,7 +16,7 @@ use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout};
 use super::connector::{ServerConnector, UntrustedServer};
 use super::error::TransportError;
 use super::resolver::{CachedResolver, DnsMiddleware};
-use super::servers::Servers;
+use super::servers::{Servers, label};
 use super::stop::StopSignal;
 use super::text::parse_json;
 use super::token::authorized;
@@ -183,6 +183,7 @@ pub fn send_tracked(
     tracker: Option<Tracker<'_>>,
 ) -> Result<RawResponse, ClientError> {
     let url = format!("{server}{}", request.path);
+    let server = label(server);
     let on_progress = match tracker {
         Some(tracker) => tracker.on_progress,
         None => &|_| {},
@@ -239,7 +240,7 @@ pub fn stream(
         .timeout_recv_response(Some(timeout))
         .timeout_per_read(Some(CLIENT_SILENCE_MAX.max(timeout)))
         .build();
-    Ok(check_status(server, request.call(), &|_| {})?.into_body().into_reader())
+    Ok(check_status(label(server), request.call(), &|_| {})?.into_body().into_reader())
 }
 
 /// Turns everything but a 2xx response into an error.

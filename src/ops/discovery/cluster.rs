@@ -211,19 +211,19 @@ impl Cluster {
     pub(super) fn server_at(&self, address: &str) -> Option<Server> {
         let first = self.responders().next()?;
         let (scheme, _) = first.url().split_once("://")?;
-        let server: Server = format!("{scheme}://{address}").parse().ok()?;
-        let is_own = |node: &LocalNode| {
+        let url = format!("{scheme}://{address}");
+        if let Some(known) = self.contacted().find(|known| known.url() == url) {
+            return Some(known.clone());
+        }
+        let server: Server = url.parse().ok()?;
+        if first.provenance() == Provenance::Stranger {
+            return Some(server.told_by(Provenance::Stranger));
+        }
+        let is_own = |node: &&LocalNode| {
             node.is_trusted && (node.address == address || node.advertise == address)
         };
-        let provenance = match self.contacted().find(|known| **known == server) {
-            Some(known) => known.provenance(),
-            None if first.provenance() == Provenance::Stranger => Provenance::Stranger,
-            None if server.is_on_this_machine() && self.local_nodes().iter().any(is_own) => {
-                Provenance::OwnNode
-            }
-            None => Provenance::Hearsay,
-        };
-        Some(server.told_by(provenance))
+        let own = if server.is_on_this_machine() { self.local_nodes().iter().find(is_own) } else { None };
+        Some(server.told_by(own.map_or(Provenance::Hearsay, Provenance::of_own)))
     }
 
     /// Returns the node of this user that `server` stands for. The result has the address at which
@@ -291,7 +291,8 @@ impl Cluster {
             });
         }
         self.best().ok_or_else(|| {
-            let is_lost = |it: &Server| it.provenance() == Provenance::OwnNode && !it.is_trusted();
+            let is_lost =
+                |it: &Server| matches!(it.provenance(), Provenance::OwnNode(_)) && !it.is_trusted();
             if matches!(self.origin, SeedOrigin::StoppedNode(_)) || self.seeds.iter().all(is_lost) {
                 return DiscoveryError::OwnNodeDown { advice: OwnNode::examine() };
             }

@@ -44,6 +44,12 @@ pub enum DiscoveryError {
          {server}"
     )]
     NotOwnNode { server: String },
+    /// The user's own node has no socket for HTTP, and no certificate.
+    #[error(
+        "your node still runs an earlier version, to which this command cannot safely send files, \
+         names or tokens. To upgrade the node, {advice}"
+    )]
+    NoSocket { advice: String },
     /// The command needs all members, which demand a token that they must not get.
     #[error(
         "this command uses all members, and they need your token. Without HTTPS it cannot verify \

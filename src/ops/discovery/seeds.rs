@@ -147,7 +147,8 @@ impl SeedServers {
     pub fn for_nodes(&self, nodes: &[&LocalNode]) -> Option<Servers> {
         let addresses = nodes.iter().map(|node| &node.address);
         if nodes.first()?.is_trusted {
-            self.seeds_at(addresses, roots_of(nodes), Provenance::OwnNode)
+            let servers = Servers::new(nodes.iter().filter_map(|node| Server::of_own(node)));
+            Some(self.with_credentials(servers.ok()?).with_roots(roots_of(nodes)))
         } else if self.roots.is_some() {
             self.seeds_at(addresses, None, Provenance::Hearsay)
         } else {

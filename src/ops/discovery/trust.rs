@@ -1,8 +1,9 @@
 //! Chooses the servers that may get files, names and tokens.
 
 use itertools::Itertools as _;
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_platform::auth::RootCerts;
-use stegcluster_platform::local_node::LocalNode;
+use stegcluster_platform::local_node::{LocalNode, ProcessKind};
 
 use super::cluster::{Cluster, SeedOrigin, has_member};
 use super::error::DiscoveryError;
@@ -15,7 +16,21 @@ impl Cluster {
     pub fn trusted(&self) -> Result<Servers, DiscoveryError> {
         let members = self.members();
         let trusted = members.with_list(members.iter().filter(|it| it.is_trusted()).cloned());
-        trusted.ok_or_else(|| DiscoveryError::NotOwnNode { server: members.nth(0).to_string() })
+        let not_own = || DiscoveryError::NotOwnNode { server: members.nth(0).to_string() };
+        trusted.ok_or_else(|| self.blame_own_node(not_own()))
+    }
+
+    /// Returns `error`, unless the cause is an own node to which nothing private can be sent.
+    pub(crate) fn blame_own_node(&self, error: DiscoveryError) -> DiscoveryError {
+        let lacks_socket = |node: &&LocalNode| {
+            node.is_trusted
+                && node.kind != ProcessKind::Unidentified
+                && Provenance::of_own(node) == Provenance::Hearsay
+                && self.contacted().any(|server| server.address() == node.address)
+        };
+        let Some(node) = self.local_nodes().iter().find(lacks_socket) else { return error };
+        let restart = Step::Restart(NodeRef { name: node.name.clone(), dir: Some(node.data_dir.clone()) });
+        DiscoveryError::NoSocket { advice: restart.describe(node.runner) }
     }
 
     /// Returns the trusted servers for records and keys.
@@ -39,7 +54,7 @@ impl Cluster {
     pub fn admin_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.relays();
         if relays.is_empty() {
-            self.trusted().map_err(|_| DiscoveryError::NoAdminToken)?;
+            self.trusted().map_err(|_| self.blame_own_node(DiscoveryError::NoAdminToken))?;
         }
         let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
         let servers = self.members().filter_or_all(|it| self.is_source(it) || is_relay(it));
@@ -172,7 +187,11 @@ impl Cluster {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
             if node.is_trusted {
-                let own = local.told_by(Provenance::OwnNode);
+                let own = match Provenance::of_own(node) {
+                    // Such a node is trusted only at an address that the user has named.
+                    Provenance::Hearsay => local,
+                    provenance => local.told_by(provenance),
+                };
                 return own.is_trusted().then_some((own, token));
             }
             if self.contacted().contains(&local) {

@@ -19,8 +19,9 @@ use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::executable;
+use stegcluster_platform::local_node::http_socket::SocketKey;
 
-use crate::client::{AdminRelay, Client, RetryPolicy, Server, Servers, StopSignal};
+use crate::client::{AdminRelay, Client, Provenance, RetryPolicy, Server, Servers, StopSignal};
 
 /// Interval between status checks. It is short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -161,7 +162,9 @@ impl Fleet {
     pub fn admin_servers(&self) -> Servers {
         let relay = |(node, server): (&FleetNode, &Server)| {
             let token = self.admin_token().parse().expect("the local token is valid");
-            AdminRelay::new(node.name.clone(), server.clone(), token)
+            let socket = SocketKey::of(&self.dir.join(node.name.as_str()));
+            let server = server.clone().told_by(Provenance::OwnNode(Some(socket)));
+            AdminRelay::new(node.name.clone(), server, token)
         };
         let relays = self.nodes.iter().zip(self.servers().iter()).map(relay).collect();
         self.servers().clone().with_relays(relays)

@@ -2,10 +2,13 @@
 //! command calls [`running`].
 //!
 //! Each node listens on a Unix socket; `SocketNamespace` says where. It sends its admin token only
-//! to root and to its own user.
+//! to root and to its own user. Requests go through a second socket, which [`http_socket`] has.
+
+pub mod http_socket;
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -26,11 +29,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use self::http_socket::SocketKey;
 use crate::clock;
-use crate::draft::PRIVATE_DIR_MODE;
+use crate::draft::{PRIVATE_DIR_MODE, real_path};
 
-/// The address of each abstract socket is this prefix and the socket's name.
-const PREFIX: &str = "stegcluster/";
+/// The name of the namespace with the sockets on which the nodes announce themselves.
+const ANNOUNCEMENTS: &str = "stegcluster";
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,6 +65,8 @@ pub struct LocalNode {
     pub data_dir: PathBuf,
     /// The certificate of the client port in DER form, if it serves HTTPS.
     pub certificate: Option<Vec<u8>>,
+    /// The socket that serves HTTP. A node with a certificate needs none.
+    pub http_socket: Option<SocketKey>,
     /// The file that may have the CA of the members.
     pub ca: Option<PathBuf>,
     /// The node's token, if it runs without `--tokens`. Only root and the node's user get it, and
@@ -112,8 +118,7 @@ pub enum ProcessKind {
 impl LocalNode {
     /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
     pub fn is_in(&self, dir: &Path) -> bool {
-        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
-        resolved(&self.data_dir) == resolved(dir)
+        real_path(&self.data_dir) == real_path(dir)
     }
 
     /// Returns true if the node has a peer that is not on loopback.
@@ -135,20 +140,20 @@ pub struct RememberedMembership {
 enum SocketNamespace {
     /// Linux's abstract sockets (unix(7)). They belong to a network namespace, and disappear with
     /// their process. Every user can create and reach them, so both ends check the peer
-    /// credentials.
-    Abstract,
+    /// credentials. Each address begins with this name and a slash.
+    Abstract(&'static str),
     /// Socket files in a directory that only the current user and root can enter. So every peer is
     /// trusted.
     Private(PathBuf),
 }
 
 impl SocketNamespace {
-    fn of_this_system() -> io::Result<Self> {
+    fn of_this_system(name: &'static str) -> io::Result<Self> {
         if cfg!(target_os = "linux") {
-            return Ok(Self::Abstract);
+            return Ok(Self::Abstract(name));
         }
         // On macOS, each user has a temporary directory of their own.
-        Self::private(std::env::temp_dir().join("stegcluster"))
+        Self::private(std::env::temp_dir().join(name))
     }
 
     /// Creates `dir` if it is missing. Fails unless it is a directory of this user alone.
@@ -171,18 +176,18 @@ impl SocketNamespace {
     /// Returns the address of the socket `name`.
     fn path(&self, name: &str) -> PathBuf {
         match self {
-            Self::Abstract => format!("\0{PREFIX}{name}").into(),
+            Self::Abstract(prefix) => format!("\0{prefix}/{name}").into(),
             Self::Private(dir) => dir.join(name.replace('/', "+")),
         }
     }
 
-    /// Returns the names of all nodes' sockets. A name is an id, a slash, and a client address.
+    /// Returns the names of all nodes' sockets. A name is an id, a slash, and a label.
     fn names(&self) -> BTreeSet<String> {
         match self {
-            Self::Abstract => {
-                let table = fs::read("/proc/net/unix").unwrap_or_default();
-                let name =
-                    |line: &str| Some(line.split_once(" @")?.1.strip_prefix(PREFIX)?.to_owned());
+            Self::Abstract(prefix) => {
+                let table = fs::read("/proc/self/net/unix").unwrap_or_default();
+                let start = format!(" @{prefix}/");
+                let name = |line: &str| Some(line.split_once(&start)?.1.to_owned());
                 String::from_utf8_lossy(&table).lines().filter_map(name).collect()
             }
             Self::Private(dir) => {
@@ -192,11 +197,11 @@ impl SocketNamespace {
         }
     }
 
-    /// Creates the socket of the node whose client address is `local`. Needs a Tokio runtime.
-    fn bind(&self, local: SocketAddr) -> io::Result<UnixListener> {
+    /// Creates a socket whose name ends with `label`. Needs a Tokio runtime.
+    fn bind(&self, label: impl Display) -> io::Result<UnixListener> {
         let id = match self {
             // Another user must not be able to guess the name, and take it first.
-            Self::Abstract => clock::uuid_v4().simple().to_string(),
+            Self::Abstract(_) => clock::uuid_v4().simple().to_string(),
             Self::Private(_) => {
                 for name in self.names().iter().filter(|name| is_stale_file(name)) {
                     // Another node that starts now may have been faster.
@@ -205,13 +210,13 @@ impl SocketNamespace {
                 std::process::id().to_string()
             }
         };
-        UnixListener::bind(self.path(&format!("{id}/{local}")))
+        UnixListener::bind(self.path(&format!("{id}/{label}")))
     }
 
     /// Returns true if the peer of `stream` runs as root or as the current user.
     fn is_admin(&self, stream: &UnixStream) -> bool {
         match self {
-            Self::Abstract => {
+            Self::Abstract(_) => {
                 stream.peer_cred().is_ok_and(|peer| [0, geteuid().as_raw()].contains(&peer.uid()))
             }
             Self::Private(_) => true,
@@ -239,7 +244,7 @@ fn is_stale_file(name: &str) -> bool {
 /// root and the node's user get the `token`.
 pub fn announce(node: LocalNode, local: SocketAddr, token: Option<&'static str>) -> io::Result<()> {
     *announced() = node;
-    listen(SocketNamespace::of_this_system()?, local, token)
+    listen(SocketNamespace::of_this_system(ANNOUNCEMENTS)?, local, token)
 }
 
 /// Returns what [`announce`] tells the commands, so that the node can keep it current.
@@ -287,7 +292,8 @@ pub fn running() -> Vec<LocalNode> {
 
 /// Like [`running`], with the processes of every kind.
 pub fn processes() -> Vec<LocalNode> {
-    SocketNamespace::of_this_system().map(|namespace| running_in(&namespace)).unwrap_or_default()
+    let namespace = SocketNamespace::of_this_system(ANNOUNCEMENTS);
+    namespace.map(|namespace| running_in(&namespace)).unwrap_or_default()
 }
 
 fn running_in(namespace: &SocketNamespace) -> Vec<LocalNode> {
@@ -422,7 +428,7 @@ mod tests {
     fn listener(label: &str, backlog: i32) -> (Socket, String) {
         let name = format!("{label}-{}", clock::uuid_v4().simple());
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
-        socket.bind(&SockAddr::unix(format!("\0{PREFIX}{name}")).unwrap()).unwrap();
+        socket.bind(&SockAddr::unix(format!("\0{ANNOUNCEMENTS}/{name}")).unwrap()).unwrap();
         socket.listen(backlog).unwrap();
         (socket, name)
     }
@@ -430,7 +436,7 @@ mod tests {
     /// Stands in for the kernel's credentials, because a test has only one user.
     fn is_own(stream: &UnixStream) -> bool {
         let addr = socket2::SockRef::from(stream).peer_addr().unwrap();
-        addr.as_abstract_namespace().unwrap().starts_with(format!("{PREFIX}own").as_bytes())
+        addr.as_abstract_namespace().unwrap().starts_with(format!("{ANNOUNCEMENTS}/own").as_bytes())
     }
 
     #[tokio::test]
@@ -442,7 +448,7 @@ mod tests {
         let mut listeners: Vec<_> = (0..=NODES_MAX).map(|_| listener("other", 8)).collect();
         listeners.push(listener("own", 8));
         let sockets = connect_all(
-            &SocketNamespace::Abstract,
+            &SocketNamespace::Abstract(ANNOUNCEMENTS),
             listeners.iter().map(|(_, name)| &**name).collect(),
             is_own,
         )
@@ -456,11 +462,11 @@ mod tests {
         let (_own, own_name) = listener("own", 0);
         let (_other, other_name) = listener("other", 8);
         let mut queued = Vec::new();
-        while let Ok(stream) = UnixStream::connect(format!("\0{PREFIX}{own_name}")).await {
+        while let Ok(stream) = UnixStream::connect(format!("\0{ANNOUNCEMENTS}/{own_name}")).await {
             queued.push(stream);
         }
         let names = [&*own_name, &*other_name].into();
-        assert!(connect_all(&SocketNamespace::Abstract, names, is_own).await.is_empty());
+        assert!(connect_all(&SocketNamespace::Abstract(ANNOUNCEMENTS), names, is_own).await.is_empty());
     }
 
     #[test]

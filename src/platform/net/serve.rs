@@ -17,6 +17,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use stegcluster_api::limits::{self, HANDSHAKE_TIMEOUT};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -25,7 +26,7 @@ use tokio_util::task::TaskTracker;
 
 use super::conn_limit::{ConnLimitError, ConnLimiter};
 use super::faults::FaultGate;
-use super::handshake::{self, EstablishedConn, PortSecurity};
+use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
 pub use super::write_watch::WriteGuard;
@@ -79,6 +80,23 @@ const REJECTIONS_MAX: usize = 64;
 /// Timeout for sending the error response on an excess connection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Stands for both ends of a connection through a Unix socket.
+const UNIX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// Where the connections of one port arrive. They share its limits.
+pub struct Listeners {
+    /// The port itself.
+    pub tcp: Option<TcpListener>,
+    /// Its clients count as those on loopback, and need no handshake.
+    pub unix: Option<UnixListener>,
+}
+
+impl From<TcpListener> for Listeners {
+    fn from(tcp: TcpListener) -> Self {
+        Self { tcp: Some(tcp), unix: None }
+    }
+}
+
 /// The addresses and peer identity of an accepted connection.
 #[derive(Debug, Clone)]
 pub struct ConnInfo {
@@ -109,7 +127,7 @@ pub fn remote_address(client: SocketAddr, local: SocketAddr) -> Option<IpAddr> {
 /// `service_for` creates each connection's service after a successful handshake. After
 /// [`FaultGate::refuse_connections`], the listener is closed until the fault ends.
 pub async fn serve<F, S, B>(
-    listener: TcpListener,
+    listeners: impl Into<Listeners>,
     gate: &FaultGate,
     security: PortSecurity,
     limits: ServeLimits,
@@ -129,7 +147,8 @@ pub async fn serve<F, S, B>(
         // A snapshot is a request, so its sender decides on its class.
         PortSecurity::Peers(..) => TrafficClass::Signalling,
     };
-    let mut gated = GatedListener::new(listener, class, gate);
+    let Listeners { tcp, unix } = listeners.into();
+    let mut gated = tcp.map(|tcp| GatedListener::new(tcp, class, gate));
     let service_for = Arc::new(service_for);
     let port = Arc::new(Port {
         security,
@@ -164,13 +183,7 @@ pub async fn serve<F, S, B>(
             {
                 callers.record_other_machine();
             }
-            let disconnect = CancellationToken::new();
-            let info =
-                ConnInfo { addr: client, local, key: conn.key, disconnect: disconnect.clone() };
-            let served = disconnect.run_until_cancelled(port.serve_http(conn, service_for(info)));
-            if let Some(Err(error)) = served.await {
-                tracing::trace!(%client, cause = %error, "connection ended");
-            }
+            port.serve_conn(conn, client, local, &*service_for).await;
         };
         #[cfg(feature = "simulation")]
         let serving = crate::sim::process::hosted(serving);
@@ -178,15 +191,29 @@ pub async fn serve<F, S, B>(
         #[cfg(feature = "simulation")]
         crate::sim::process::register_task(_task.abort_handle());
     };
+    let serve_unix = |stream: UnixStream| {
+        let admitted = limiter.acquire(None);
+        let service_for = Arc::clone(&service_for);
+        let port = Arc::clone(&port);
+        connections.spawn(async move {
+            let _permit = match admitted {
+                Ok(permit) => permit,
+                Err(limit) => return port.reject(stream, UNIX_ADDRESS, limit).await,
+            };
+            let conn = EstablishedConn { stream: Box::new(stream), key: KeyKind::Cluster };
+            port.serve_conn(conn, UNIX_ADDRESS, UNIX_ADDRESS, &*service_for).await;
+        });
+    };
     let lingering = async {
         port.stop.cancelled().await;
         tokio::time::sleep(port.limits.linger).await;
     };
     tokio::select! {
         () = lingering => {}
-        () = accept_all(&mut gated, &serve_one) => {}
+        () = accept_all(gated.as_mut(), &serve_one) => {}
+        () = accept_all_unix(unix, &serve_unix) => {}
     }
-    gated.close().into_iter().for_each(&serve_one);
+    gated.into_iter().flat_map(GatedListener::close).for_each(&serve_one);
     // Give the newly accepted connections time to read their requests. Closing a socket with unread
     // data sends a TCP reset.
     tokio::time::sleep(port.limits.linger / 5).await;
@@ -244,6 +271,26 @@ struct Port {
 }
 
 impl Port {
+    /// Serves the connection from `client` to `local`, until it ends or its service disconnects it.
+    async fn serve_conn<S, B>(
+        &self,
+        conn: EstablishedConn,
+        client: SocketAddr,
+        local: SocketAddr,
+        service_for: &impl Fn(ConnInfo) -> S,
+    ) where
+        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+        B: Body<Data = Bytes> + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let disconnect = CancellationToken::new();
+        let info = ConnInfo { addr: client, local, key: conn.key, disconnect: disconnect.clone() };
+        let served = disconnect.run_until_cancelled(self.serve_http(conn, service_for(info)));
+        if let Some(Err(error)) = served.await {
+            tracing::trace!(%client, cause = %error, "connection ended");
+        }
+    }
+
     /// Serves the requests of one connection, until it ends.
     async fn serve_http<S, B>(&self, conn: EstablishedConn, inner: S) -> hyper::Result<()>
     where
@@ -288,7 +335,7 @@ impl Port {
 
     /// Responds to an excess connection with 503 or 429. An encrypted port only closes it, because
     /// a response would need an expensive handshake.
-    async fn reject(&self, stream: TcpStream, client: SocketAddr, limit: ConnLimitError) {
+    async fn reject(&self, stream: impl ReadWrite, client: SocketAddr, limit: ConnLimitError) {
         tracing::debug!(%client, ?limit, "connection limit reached");
         if !self.is_plain() {
             return;
@@ -361,16 +408,30 @@ impl Port {
 ///
 /// # Cancel safety
 /// Safe: see [`accept`].
-async fn accept_all(gated: &mut GatedListener, serve_one: &impl Fn(AcceptedConn)) {
+async fn accept_all(gated: Option<&mut GatedListener>, serve_one: &impl Fn(AcceptedConn)) {
+    let Some(gated) = gated else { return std::future::pending().await };
     loop {
         match gated.accept().await {
             Ok(accepted) => serve_one(accepted),
-            Err(error) => {
-                tracing::warn!(cause = %error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
-            }
+            Err(error) => back_off(&error).await,
         }
     }
+}
+
+/// Like [`accept_all`], for a Unix socket.
+async fn accept_all_unix(listener: Option<UnixListener>, serve_one: &impl Fn(UnixStream)) {
+    let Some(listener) = listener else { return std::future::pending().await };
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => serve_one(stream),
+            Err(error) => back_off(&error).await,
+        }
+    }
+}
+
+async fn back_off(error: &std::io::Error) {
+    tracing::warn!(cause = %error, "a connection could not be accepted");
+    tokio::time::sleep(ACCEPT_BACKOFF).await;
 }
 
 /// Adds `Connection: close` once the server is stopping. The client then sends no further request

@@ -12,6 +12,7 @@ use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Contact, Lifetime, ServeConfig, Start, remembered};
 use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
+use stegcluster_platform::local_node::http_socket::SocketKey;
 use stegcluster_platform::local_node::{
     self, LocalNode, ProcessKind, RememberedMembership, announced,
 };
@@ -98,6 +99,12 @@ pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers
     let _ = remembered::forget(|it| is_superseded(it) || remembered::is_discarded(it));
 }
 
+/// Returns the key of the node's socket for HTTP, unless a certificate tells its commands who
+/// responds. Blocks on the disk.
+pub fn socket_key(config: &ServeConfig) -> Option<SocketKey> {
+    config.tls.is_none().then(|| SocketKey::of(&config.data_dir))
+}
+
 fn describe(config: &ServeConfig) -> LocalNode {
     let tls = config.tls.as_ref();
     LocalNode {
@@ -105,6 +112,7 @@ fn describe(config: &ServeConfig) -> LocalNode {
         advertise: config.advertise.clone(),
         peers: config.contacts().map(|contact| contact.http_addr).collect(),
         certificate: tls.and_then(|tls| read_certificate(&tls.cert)),
+        http_socket: socket_key(config),
         ca: tls.and_then(|tls| std::path::absolute(tls.ca.as_ref()?).ok()),
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         is_temporary: config.lifetime == Lifetime::Temporary,

@@ -57,14 +57,15 @@ use stegcluster_config::{Lifetime, ServeConfig};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::{AccessControl, local_token};
 use stegcluster_platform::clock;
-use stegcluster_platform::local_node::ProcessKind;
+use stegcluster_platform::local_node::{ProcessKind, http_socket};
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
-use stegcluster_platform::net::serve::ServeLimits;
+use stegcluster_platform::net::serve::{Listeners, ServeLimits};
 use stegcluster_platform::net::{self, ListenError, ReservedPort, TcpListener};
 use stegcluster_platform::observe::log;
 use stegcluster_platform::observe::warnings::Warnings;
 use stegcluster_platform::rt::{self, ClientRt};
+use tokio::net::UnixListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -317,7 +318,8 @@ struct Node {
     runtimes: Runtimes,
     /// `None` for an isolated node.
     raft_listener: Option<TcpListener>,
-    client_port: ReservedPort,
+    /// `None` for an on-demand node.
+    client_port: Option<ReservedPort>,
     scheduler: Arc<Scheduler>,
     references: ReferenceStore,
     cover: Bytes,
@@ -352,8 +354,12 @@ impl Node {
         } else {
             None
         };
-        let reserving = net::reserve(config.listen, "client port");
-        let client_port = runtimes.block_on(reserving).map_err(port_error)?;
+        let client_port = if config.lifetime == Lifetime::OnDemand {
+            None
+        } else {
+            let reserving = net::reserve(config.listen, "client port");
+            Some(runtimes.block_on(reserving).map_err(port_error)?)
+        };
 
         // All that a user may have set wrongly is checked. What follows may take long, and changes
         // the directory.
@@ -546,25 +552,30 @@ impl Node {
             // waiting on this one.
             let has_leader = views.wait_for(|view| view.is_committing());
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
-            match port.listen() {
-                Ok(listener) => {
-                    // Only now does an on-demand node have its port, and can serve its command.
-                    if let (Lifetime::OnDemand, Ok(listen)) =
-                        (config.lifetime, listener.local_addr())
-                    {
-                        let config = ServeConfig { listen, ..config };
-                        rt.blocking(move || announce(ProcessKind::OnDemand, &config)).await;
-                    }
-                    let factory = crate::http::make_service(service, pause, access, exposure);
-                    let gate = FaultGate::default();
-                    net::serve::serve(listener, &gate, security, clients, stop, factory).await;
-                }
+            let tcp = match port.map(ReservedPort::listen).transpose() {
+                Ok(tcp) => tcp,
                 // Sending fails if the node is already stopping.
-                Err(error) => drop(failed.send(error)),
+                Err(error) => return drop(failed.send(error)),
+            };
+            let listeners = Listeners { tcp, unix: listen_for_commands(&config) };
+            if config.lifetime == Lifetime::OnDemand {
+                // Its command waits for this, and then sends requests at once.
+                rt.blocking(move || announce(ProcessKind::OnDemand, &config)).await;
             }
+            let factory = crate::http::make_service(service, pause, access, exposure);
+            let gate = FaultGate::default();
+            net::serve::serve(listeners, &gate, security, clients, stop, factory).await;
         });
         listen_error
     }
+}
+
+/// Opens the socket through which the commands on this host send their requests.
+fn listen_for_commands(config: &ServeConfig) -> Option<UnixListener> {
+    let warn = |cause: &std::io::Error| {
+        tracing::warn!(machine_lacks = "Unix sockets", %cause, "commands need --servers for this node");
+    };
+    http_socket::listen(announce::socket_key(config)?).inspect_err(warn).ok()
 }
 
 fn client_limits(config: &ServeConfig, runtimes: &Runtimes) -> ServeLimits {

@@ -149,14 +149,19 @@ pub fn terminate_all(mut processes: Vec<Pid>) -> Option<Pid> {
 
 /// Returns true once the process has closed its files, even if its parent has not reaped it yet.
 pub fn has_exited(pid: Pid) -> bool {
-    // The main thread becomes a zombie before the other threads have ended (`proc_pid_status(5)`).
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
-    is_zombie || test_kill_process(pid) == Err(Errno::SRCH)
+    // A pidfd becomes readable when the last thread has ended, whatever `/proc` hides
+    // (`pidfd_open(2)`).
+    #[cfg(target_os = "linux")]
+    if let Ok(process) = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()) {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        let mut processes = [PollFd::new(&process, PollFlags::IN)];
+        return poll(&mut processes, Some(&Timespec::default())) == Ok(1);
+    }
+    test_kill_process(pid) == Err(Errno::SRCH)
 }
 
 /// Waits until `has_stopped` returns true, but no longer than a node may take to stop.
-pub fn wait_until(has_stopped: impl Fn() -> bool) {
+pub fn wait_until(mut has_stopped: impl FnMut() -> bool) {
     let started = clock::now();
     while !has_stopped() && started.elapsed() < STOP_TIMEOUT {
         sleep_blocking(STOP_POLL);

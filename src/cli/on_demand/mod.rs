@@ -319,14 +319,17 @@ fn claim_node(dir: &Path, args: &NodeArgs) -> Result<Option<ClaimedNode>> {
 /// Ends this command's claim, if it has one. Waits until the node is gone, unless another command
 /// still needs it.
 pub fn release() {
-    let Some(ClaimedNode { claim, node, child }) = CLAIMED.lock().take() else { return };
+    let Some(ClaimedNode { claim, node, mut child }) = CLAIMED.lock().take() else { return };
     drop(claim);
     let Some(pid) = node.pid else { return };
     let is_shared = || claim::state(&node.data_dir) == ClaimState::Held;
-    process::wait_until(|| process::has_exited(pid) || is_shared());
-    if let Some(child) = child.filter(|child| process::has_exited(child.pid())) {
-        child.discard();
-    }
+    process::wait_until(|| {
+        let has_exited = match &mut child {
+            Some(child) => child.has_exited(),
+            None => process::has_exited(pid),
+        };
+        has_exited || is_shared()
+    });
 }
 
 /// Waits until no command uses the node in `dir`, and logs why. It does not wait long for a lock of

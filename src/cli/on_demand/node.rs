@@ -82,7 +82,12 @@ impl NodeProcess {
         })
     }
 
-    /// Ends a process that does not have the data directory, or reaps one that has exited.
+    /// Returns true once the process is gone, and reaps it then.
+    pub fn has_exited(&mut self) -> bool {
+        !matches!(self.0.try_wait(), Ok(None))
+    }
+
+    /// Ends a process that does not have the data directory.
     pub fn discard(mut self) {
         // An error means that the process is gone.
         let _ = self.0.kill();

@@ -87,7 +87,7 @@ enum ProcessFault {
 #[derive(Clone)]
 pub struct AdminExecutor {
     replica: Replica,
-    pub scrubber: Scrubber,
+    scrubber: Scrubber,
     pause: PauseGate,
     restart: RestartRequest,
     /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
@@ -287,8 +287,7 @@ impl From<MembersError> for AdminError {
 
 impl AdminExecutor {
     /// Creates an executor with no active faults.
-    pub fn new(replica: Replica, pause: PauseGate, restart: RestartRequest) -> Self {
-        let scrubber = Scrubber::new(replica.clone());
+    pub fn new(replica: Replica, scrubber: Scrubber, pause: PauseGate, restart: RestartRequest) -> Self {
         Self { replica, scrubber, pause, restart, superseded: Default::default() }
     }
 
@@ -573,9 +572,12 @@ fn start_freezer(ms: u64) -> io::Result<Child> {
 mod tests {
     use super::super::testing::unjoined_replica;
     use super::*;
+    use crate::references::ReferenceStore;
 
     fn executor(replica: Replica) -> AdminExecutor {
-        AdminExecutor::new(replica, PauseGate::default(), RestartRequest::default())
+        let references = ReferenceStore::new(&replica.config.data_dir, 0);
+        let scrubber = Scrubber::new(replica.clone(), references);
+        AdminExecutor::new(replica, scrubber, PauseGate::default(), RestartRequest::default())
     }
 
     #[tokio::test(start_paused = true)]

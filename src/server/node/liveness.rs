@@ -1,7 +1,7 @@
 //! Shows other threads that the Raft runtime works, and ends a process that does not stop by
 //! itself.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
@@ -24,6 +24,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Counts the refreshes. It is global, like the signals that stop the process.
 static REFRESHES: AtomicU64 = AtomicU64::new(0);
+/// True during [`delay_stop`].
+static IS_STOP_DELAYED: AtomicBool = AtomicBool::new(false);
 
 /// Requests a new status on `updates` at regular intervals, and keeps `refreshes` active while Raft
 /// responds. Run this in the task that publishes the status. Cancel-safe.
@@ -55,6 +57,14 @@ async fn raft_responds(replica: &Replica) -> bool {
         || tokio::time::timeout(REFRESH_INTERVAL, consensus.ping()).await.is_ok()
 }
 
+/// Awaits `work`, whose time does not count towards [`STOP_TIMEOUT`]. It needs a limit of its own.
+pub async fn delay_stop<T>(work: impl Future<Output = T>) -> T {
+    IS_STOP_DELAYED.store(true, Ordering::Relaxed);
+    let result = work.await;
+    IS_STOP_DELAYED.store(false, Ordering::Relaxed);
+    result
+}
+
 /// Blocks the current thread, and kills the process if it does not exit in time. Call this after a
 /// stop signal. It is as safe as a crash: all acknowledged records are on the disk.
 pub fn enforce_stop() {
@@ -64,7 +74,9 @@ pub fn enforce_stop() {
     while waited < STOP_TIMEOUT && stalled < STOP_STALL_MAX {
         let refreshes = REFRESHES.load(Ordering::Relaxed);
         sleep_blocking(REFRESH_INTERVAL);
-        waited += REFRESH_INTERVAL;
+        if !IS_STOP_DELAYED.load(Ordering::Relaxed) {
+            waited += REFRESH_INTERVAL;
+        }
         stalled += REFRESH_INTERVAL;
         if REFRESHES.load(Ordering::Relaxed) != refreshes {
             stalled = Duration::ZERO;

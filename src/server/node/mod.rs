@@ -40,6 +40,7 @@ use recovery::{missing_files, rejoin};
 use restart::{RestartMethod, RestartRequest};
 use rules::{CorruptionResponse, Redundancy, Teardown};
 use runtimes::Runtimes;
+use scrub::Scrubber;
 use security::NodeCredentials;
 use status::StatusPublisher;
 use stegcluster_api::advice::Step;
@@ -439,8 +440,10 @@ impl Node {
         publisher.mount(&mut routes);
         replica.rt.spawn_until_stop("status", publisher.clone().publish());
 
-        let executor = admin::AdminExecutor::new(replica.clone(), pause.clone(), restart.clone());
-        executor.scrubber.start(&mut routes, self.references.clone());
+        let scrubber = Scrubber::new(replica.clone(), self.references.clone());
+        scrubber.start(&mut routes);
+        let executor =
+            admin::AdminExecutor::new(replica.clone(), scrubber.clone(), pause.clone(), restart.clone());
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
@@ -457,6 +460,13 @@ impl Node {
             // An orderly stop would need the disk.
             publisher.send_last_status().await;
             return result;
+        }
+
+        if config.lifetime == Lifetime::OnDemand && result.is_ok() {
+            // This node may never run long enough for its background task. After a timeout, its
+            // next stop tries again.
+            let scrubbing = tokio::time::timeout(limits::SCRUB_TIMEOUT, scrubber.scrub());
+            let _ = liveness::delay_stop(scrubbing).await;
         }
 
         replica.transfer_leadership("this node stops").await;

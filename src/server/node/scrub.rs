@@ -83,11 +83,13 @@ pub struct Scrubber {
     /// Like `obstacle`, for the references. It does not hold up the names.
     reference_obstacle: Arc<Mutex<Option<String>>>,
     wake: Arc<Notify>,
+    /// Held during a scrub.
+    references: Arc<tokio::sync::Mutex<ReferenceStore>>,
 }
 
 impl Scrubber {
     /// Creates a scrubber. Starts nothing yet.
-    pub fn new(replica: Replica) -> Self {
+    pub fn new(replica: Replica, references: ReferenceStore) -> Self {
         Self {
             replica,
             requested: Arc::default(),
@@ -95,11 +97,12 @@ impl Scrubber {
             obstacle: Arc::default(),
             reference_obstacle: Arc::default(),
             wake: Arc::default(),
+            references: Arc::new(references.into()),
         }
     }
 
     /// Adds the peer route, and starts the background task.
-    pub fn start(&self, routes: &mut Routes, references: ReferenceStore) {
+    pub fn start(&self, routes: &mut Routes) {
         let this = self.clone();
         routes.json(ROUTE, Access::Members, move |_, index: u64| {
             let this = this.clone();
@@ -107,16 +110,20 @@ impl Scrubber {
         });
         let this = self.clone();
         self.replica.rt.spawn_until_stop("scrub", async move {
-            // An on-demand node may stop before its first check. A failure is reported there.
-            let _ = this.remove_references(&references).await;
             loop {
                 let _ = tokio::time::timeout(CHECK_INTERVAL, this.wake.notified()).await;
-                let Some(consensus) = this.replica.consensus.get() else { continue };
-                if let Err(cause) = this.scrub_if_needed(consensus, &references).await {
-                    tracing::warn!(%cause, "cannot remove erased names from the disk yet");
-                }
+                this.scrub().await;
             }
         });
+    }
+
+    /// Scrubs this node's files now, if an erasure is pending. Logs a failure.
+    pub async fn scrub(&self) {
+        let Some(consensus) = self.replica.consensus.get() else { return };
+        let references = self.references.lock().await;
+        if let Err(cause) = self.scrub_if_needed(consensus, &references).await {
+            tracing::warn!(%cause, "cannot remove erased names from the disk yet");
+        }
     }
 
     /// Removes the references of the erasures that were applied since the last call.

@@ -37,6 +37,9 @@ _stegcluster() {
             stegcluster,healthcheck)
                 cmd="stegcluster__subcmd__healthcheck"
                 ;;
+            stegcluster,init)
+                cmd="stegcluster__subcmd__init"
+                ;;
             stegcluster,keys)
                 cmd="stegcluster__subcmd__keys"
                 ;;
@@ -75,6 +78,9 @@ _stegcluster() {
                 ;;
             stegcluster,transfer-leader)
                 cmd="stegcluster__subcmd__transfer__subcmd__leader"
+                ;;
+            stegcluster,use)
+                cmd="stegcluster__subcmd__use"
                 ;;
             stegcluster__subcmd__backup,create)
                 cmd="stegcluster__subcmd__backup__subcmd__create"
@@ -116,7 +122,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve stop status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup"
+            opts="-h -V --help --version serve stop status healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace init use records keys backup"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -479,6 +485,32 @@ _stegcluster() {
                     return 0
                     ;;
                 --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__init)
+            opts="-h --data-dir --id --config --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --id)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1232,6 +1264,20 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__use)
+            opts="-h --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
                 *)
                     COMPREPLY=()
                     ;;

@@ -43,6 +43,8 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "reader" -d 
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how many bytes you can hide in an image'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a leaked image, or a crop of it, to its recipient'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "init" -d 'Begin a ledger, and exit'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "use" -d 'Print or change your current ledger'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show records, or erase a recipient\'s name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
@@ -71,7 +73,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l superv
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l unannounced -d 'Set by `bench --local` and the drill, to exclude their nodes from local discovery'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by the command that deletes this node\'s data directory when it ends'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a ledger, unless this node has one'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a ledger, unless you have one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Let anyone who reaches the client port read records, mark and trace. By default, that needs the node\'s token, which works only on the node\'s own machine'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Allow the node to start with less protection than it had last time'
@@ -81,7 +83,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -l accept-
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand stop" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval -d 'With --watch: the time between two refreshes' -r
@@ -94,7 +96,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode, which has no quorum and stores no new records'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (as by SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
@@ -107,7 +109,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -l timeout -d 'How long to wait until a change is done' -r
@@ -118,7 +120,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l valid-for -d 'How long the invitations are valid' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l timeout -d 'How long to wait until a change is done' -r
@@ -126,20 +128,20 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory [default: the one that `serve` uses without flags]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory [default: that of your current ledger]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: its path, followed by .before-recover- and the Unix time]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
@@ -148,17 +150,17 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l acce
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The data directory of one node [default: all in ~/.local/share/stegcluster]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The data directory of one node [default: those of your current ledger]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node that is most up to date]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
@@ -180,7 +182,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l force -d 'Let the report overwrite any file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
@@ -223,7 +225,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l rob
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy: a name, or `Name <address>`; may be repeated' -r
@@ -235,11 +237,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l backgro
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l metadata -d 'The image\'s metadata to keep: all, no-location or none. Previews are always removed [default: no-location]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l recursive -d 'Also mark the images in subdirectories; --out gets the same subdirectories'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l init -d 'Begin a ledger on this machine, unless it has one'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l init -d 'Begin a ledger on this machine, unless you have one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'Your unmarked original, or a directory of originals; may be repeated' -r -F
@@ -250,8 +252,15 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand init" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand init" -l id -d 'The node\'s name [default: n1]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand init" -l config -d 'The cluster.yaml with which the node will run' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand init" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand init" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand use" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand use" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -264,7 +273,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
@@ -272,7 +281,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
@@ -280,7 +289,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l for -d 'The recipient\'s whole name; case does not matter. `Name <address>` chooses one of several people, and `Name <>` the one without an address' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s y -l yes -d 'Do not ask. Needed without a terminal'
@@ -290,14 +299,14 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "list" -d 'Show the id, creation time and state of each key'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "rotate" -d 'Retire the active key, and mark with a new one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
@@ -307,7 +316,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
@@ -321,11 +330,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l json -d 'Print a line of JSON for each backup'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Trusted nodes to connect to, separated by commas' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret that decrypts the watermark keys, if `backup verify` says that they need one' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore as much as possible, even if the secret or a key is lost'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l init -d 'Begin a ledger on this machine, unless it has one'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l init -d 'Begin a ledger on this machine, unless you have one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'

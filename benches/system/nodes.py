@@ -85,7 +85,7 @@ class Node:
         """Returns this process's variables, with the node's own homes, and without those that configure a node."""
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_", "RUST_LOG"))}
         homes = {f"XDG_{kind}_HOME": f"{self.data_dir}.{kind.lower()}" for kind in ("DATA", "STATE", "CACHE")}
-        return {**clean, **homes, "NO_COLOR": "1"}
+        return {**clean, **homes, "HOME": f"{self.data_dir}.home", "NO_COLOR": "1"}
 
     def spawn(self, command, cwd=None):
         """Runs `command` as this node."""

@@ -19,5 +19,5 @@ EXPOSE 8081 5001
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", "healthcheck", "--solo"]
 ENTRYPOINT ["/stegcluster"]
 # `docker exec CONTAINER /stegcluster status` prints the link to the dashboard, with the node's token.
-# --init begins a ledger if the volume has none.
-CMD ["serve", "--init", "--listen", "0.0.0.0:8081", "--data-dir", "/data/node"]
+# Before the first start, run the image once with the arguments `init --data-dir /data/node`.
+CMD ["serve", "--listen", "0.0.0.0:8081", "--data-dir", "/data/node"]

@@ -2,9 +2,11 @@
 #
 #   systemctl enable --now stegcluster@n1      # on the machine of n1
 #
-# `init` begins a ledger with a single node, on 127.0.0.1:8081. Delete that line once the node has
-# started, so that lost data never begins a new ledger. For three machines, replace the line with
-# this list before the first start:
+# For a single node on 127.0.0.1:8081, first begin its ledger:
+#
+#   sudo -u stegcluster stegcluster init --config /etc/stegcluster/cluster.yaml --id n1
+#
+# For three machines, add this list before the first start instead:
 #
 # nodes:
 #   n1: 10.0.0.1:8081
@@ -14,5 +16,4 @@
 # /usr/share/doc/stegcluster/docs/operate.md shows how to keep other machines out of the cluster.
 # stegcluster-serve(1) explains every setting.
 cluster: stegcluster
-init: true
 data_dir: /var/lib/stegcluster/{id}

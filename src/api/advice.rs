@@ -2,7 +2,7 @@
 //! module words it, for the [`Runner`] of the nodes.
 //!
 //! No step begins a ledger, except for [`Step::Begin`] and [`Step::RestoreBackup`]. A member always
-//! starts without `--init`, which would begin a second ledger if its data is lost.
+//! starts without `--init`, which would begin a second ledger if its machine was wiped.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,6 @@ pub const PACKAGE_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
 pub const PACKAGE_HOME: &str = "/var/lib/stegcluster";
 /// Stands for a node's name that the user must fill in.
 const ANY_NAME: &str = "NAME";
-const WITH_OLD_VOLUME: &str = "but only with the old volume, because on an empty volume the node \
-    may begin a second ledger, without your records";
 
 /// Returns the file with the package's settings for the node `name` alone.
 fn variables_file(name: &str) -> String {
@@ -150,8 +148,10 @@ pub enum Step {
     Stop(NodeRef),
     /// Stop this node, and start it again.
     Restart(NodeRef),
-    /// Choose how a machine without a node begins.
-    Begin,
+    /// Choose how this node begins, which has no data yet.
+    Begin(NodeRef),
+    /// Make the ledger in this directory the current one.
+    Use(PathBuf),
     /// Ask `serve` what this machine can start.
     AskServe,
     /// Start a node that keeps its ledger, in the place of a trial.
@@ -201,16 +201,20 @@ pub enum Step {
 }
 
 impl Step {
+    /// Returns the command of [`Self::Use`].
+    pub fn use_command(dir: &Path) -> String {
+        format!("stegcluster use {}", shell_word(&dir.to_string_lossy()))
+    }
+
     /// Words this step as a command to the reader. The text begins with a small letter, and lacks
     /// its last full stop.
     pub fn describe(&self, runner: Runner) -> String {
         use Runner::{Container, Systemd, Terminal};
         match (self, runner) {
-            (Self::Start(names), _) => start_elsewhere(names, runner),
             (Self::StartWithList(_), Terminal) => {
                 "run `stegcluster serve` there, with its --id and the same --peers".to_owned()
             }
-            (Self::StartWithList(names), _) => start_elsewhere(names, runner),
+            (Self::Start(names) | Self::StartWithList(names), _) => start_elsewhere(names, runner),
             (Self::StartOnOneMachine(nodes), _) => start_on_one_machine(nodes, runner),
             (Self::StartHere(node), Terminal) => {
                 format!("run `stegcluster serve{}`", node.dir_flag())
@@ -243,7 +247,8 @@ impl Step {
                 "run `docker exec CONTAINER /stegcluster status`".to_owned()
             }
 
-            (Self::Begin, _) => begin(runner),
+            (Self::Begin(node), _) => begin(node, runner),
+            (Self::Use(dir), _) => format!("run `{}`", Self::use_command(dir)),
             (Self::AskServe, Terminal) => {
                 "run `stegcluster serve` without flags, which lists the ways to start a node"
                     .to_owned()
@@ -321,7 +326,6 @@ fn if_it_stops(node: &NodeRef) -> String {
     format!("If it stops again, `sudo journalctl -u stegcluster@{}` says why", node.name())
 }
 
-/// A new installation of the package, and the image's own command, begin a ledger if they find none.
 fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
     let (node, place, containers) = match names {
         [only] => (NodeRef::named(only), "on its machine", "its container"),
@@ -335,14 +339,9 @@ fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
                 [] | [_] => format!("{} there", node.systemctl("start")),
                 _ => names.iter().map(start).collect::<Vec<_>>().join(", and "),
             };
-            format!(
-                "check that {PACKAGE_CONFIG} has no line `init: true` {place}. Delete that line \
-                 if it is there, because a node that has lost its data would otherwise begin a \
-                 second ledger. Then run {commands}. {}",
-                if_it_stops(&node)
-            )
+            format!("run {commands}. {}", if_it_stops(&node))
         }
-        Runner::Container => format!("start {containers}, {WITH_OLD_VOLUME}"),
+        Runner::Container => format!("start {containers}"),
     }
 }
 
@@ -373,11 +372,11 @@ fn start_on_one_machine(nodes: &[NodeRef], runner: Runner) -> String {
         (Runner::Systemd, _) => {
             format!("run `sudo systemctl start stegcluster@{}`", names.join(" stegcluster@"))
         }
-        (Runner::Container, _) => format!("start the container, {WITH_OLD_VOLUME}"),
+        (Runner::Container, _) => "start the container".to_owned(),
     }
 }
 
-fn begin(runner: Runner) -> String {
+fn begin(node: &NodeRef, runner: Runner) -> String {
     match runner {
         Runner::Terminal => "run one of these:\n  \
              stegcluster serve --local 3   # a trial with three nodes, which marks no copies\n  \
@@ -385,12 +384,28 @@ fn begin(runner: Runner) -> String {
              stegcluster serve --id n1 --peers n1=HOST,n2=HOST,n3=HOST   # on each machine, with its own --id"
             .to_owned(),
         Runner::Systemd => format!(
-            "add the list `nodes:` to {PACKAGE_CONFIG}, or `init: true` for a single node with a new \
-             ledger. Then start the service again"
+            "add the list `nodes:` to {PACKAGE_CONFIG}. For a single node, {} instead. Then start the \
+             service again",
+            init(node, runner)
         ),
         Runner::Container => {
-            "give `serve` the list --peers, or --init for a single node with a new ledger".to_owned()
+            format!("give `serve` the list --peers. For a single node, {} instead", init(node, runner))
         }
+    }
+}
+
+/// Says how to begin the ledger of the single `node`.
+fn init(node: &NodeRef, runner: Runner) -> String {
+    match runner {
+        Runner::Terminal => format!("run `stegcluster init{}`", node.dir_flag()),
+        Runner::Systemd => format!(
+            "run `sudo -u stegcluster stegcluster init --config {PACKAGE_CONFIG} --id {}`",
+            node.name()
+        ),
+        Runner::Container => format!(
+            "run the image once with the same volume and the arguments `init{}`",
+            node.dir_flag()
+        ),
     }
 }
 
@@ -421,8 +436,8 @@ fn listen_on_network(node: &NodeRef, port: u16, runner: Runner) -> String {
             node.dir_flag()
         ),
         Runner::Systemd => format!(
-            "add the line `listen: 0.0.0.0:{port}` to {PACKAGE_CONFIG}, delete `init: true` there, \
-             and run {}. The node keeps its ledger",
+            "add the line `listen: 0.0.0.0:{port}` to {PACKAGE_CONFIG}, and run {}. The node \
+             keeps its ledger",
             node.systemctl("restart")
         ),
         Runner::Container => format!(
@@ -487,7 +502,7 @@ fn start_added(name: &NodeName, command: &str, runner: Runner) -> String {
         Runner::Container => format!("start its container with the flags of this line: {command}"),
         Runner::Systemd => format!(
             "edit {PACKAGE_CONFIG} there: add `secret_file:` with the path of the copied secret, \
-             and replace `init: true` by `nodes:` with the list of all nodes. Run `sudo systemctl \
+             and `nodes:` with the list of all nodes. Run `sudo systemctl \
              enable --now stegcluster@{name}`. Without the package, run this there instead: \
              {command}"
         ),
@@ -512,25 +527,15 @@ fn recover_anywhere(runner: Runner) -> String {
 }
 
 fn restore_backup(node: &NodeRef, runner: Runner) -> String {
-    let (begin, restore) = match runner {
-        Runner::Terminal => {
-            ("Start the node with `serve --init` and its usual flags".to_owned(), "stegcluster")
-        }
-        Runner::Systemd => (
-            format!(
-                "Add `init: true` to {PACKAGE_CONFIG}, run {}, and delete that line again",
-                node.systemctl("start")
-            ),
-            "sudo stegcluster",
-        ),
-        Runner::Container => (
-            "Start the container with `serve --init` and its usual flags".to_owned(),
-            "/stegcluster",
-        ),
+    let program = match runner {
+        Runner::Terminal => "stegcluster",
+        Runner::Systemd => "sudo stegcluster",
+        Runner::Container => "/stegcluster",
     };
     format!(
-        "{}. {begin}. Then run `{restore} backup restore FILE`",
-        node.while_stopped("start-over", "", runner)
+        "{}. Next, {}, and start the node as usual. Then run `{program} backup restore FILE`",
+        node.while_stopped("start-over", "", runner),
+        init(node, runner)
     )
 }
 

@@ -10,6 +10,7 @@ use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::ConfigError;
+use stegcluster_config::ledger::choice::NoChoice;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_server::node::ServeError;
@@ -80,8 +81,13 @@ pub fn from_error(error: &anyhow::Error) -> Code {
         return UNREACHABLE;
     }
     match error.downcast_ref() {
-        Some(DiscoveryError::DifferentClusters { .. }) => return NO_QUORUM,
-        Some(DiscoveryError::OwnNodeDown { .. }) => return UNREACHABLE,
+        Some(
+            DiscoveryError::DifferentClusters { .. }
+            | DiscoveryError::NoChoice(NoChoice::SeveralRun(_)),
+        ) => return NO_QUORUM,
+        Some(DiscoveryError::OwnNodeDown { .. } | DiscoveryError::NoChoice(_)) => {
+            return UNREACHABLE;
+        }
         Some(_) | None => {}
     }
     match error.downcast_ref::<ServeError>() {
@@ -128,7 +134,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
         Some(
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::OwnNodeDown { .. }
-            | DiscoveryError::OnlyTrialRuns { .. }
+            | DiscoveryError::NoChoice(_)
             | DiscoveryError::WouldLoseQuorum { .. }
             | DiscoveryError::NotOwnNode { .. }
             | DiscoveryError::NoSocket { .. }

@@ -192,14 +192,16 @@ impl FailoverDrillArgs {
         if let Some(nodes) = self.target.local {
             return self.temporary(nodes, "--local");
         }
-        let cluster = self.target.servers.seeds()?.discover(STATUS_TIMEOUT);
-        if cluster.is_absent() {
+        let cluster = self.target.servers.seeds()?.discover(STATUS_TIMEOUT)?;
+        if cluster.is_unknown() {
             return self.temporary(NODES_MIN, "no cluster is configured or running");
         }
         let status = cluster.status()?;
         let name = |node: &NodeStatus| format!("{}={}", node.id, address(node, node.http_port));
         let nodes: Vec<String> = status.nodes.iter().map(name).collect();
-        self.print_target(&format!("cluster {}, {}", status.cluster_name, nodes.join(" ")));
+        let name =
+            cluster.choice.caveat().unwrap_or_else(|| format!("cluster {}", status.cluster_name));
+        self.print_target(&format!("{name}, {}", nodes.join(" ")));
         ensure!(
             nodes.len() >= NODES_MIN || self.allow_outage,
             "a cluster of {} would lose its quorum without its leader; use --local 3 to drill \

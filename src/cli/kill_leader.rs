@@ -104,7 +104,8 @@ struct FailoverReport {
 
 /// Kills the leader, waits for a new one, and prints the timeline.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
-    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
+    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT)?;
+    crate::choice::name_target(&cluster, args.json);
     let cluster = cluster.ready_for_faults(output::show_slow_request)?;
     let status = cluster.status()?;
     let servers = cluster.fault_targets(args.allow_outage)?;

@@ -8,6 +8,7 @@
 
 mod admin;
 mod bench;
+mod choice;
 pub mod exit;
 mod failover_drill;
 mod files;
@@ -43,7 +44,7 @@ use self::admin::{healthcheck, members, recover, start_over, transfer_leader};
 use self::flags::help;
 use self::flags::servers::ServersArgs;
 use self::image::{capacity, embed, extract, mark, reader, trace};
-use self::ledger::{backup, keys, records};
+use self::ledger::{backup, init, keys, records, use_ledger};
 use self::output::destination;
 
 /// A fault-tolerant steganography and watermarking service
@@ -97,6 +98,8 @@ enum Command {
     Capacity(capacity::CapacityArgs),
     Mark(mark::MarkArgs),
     Trace(trace::TraceArgs),
+    Init(init::BeginArgs),
+    Use(use_ledger::UseArgs),
     Records(records::RecordsArgs),
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
@@ -300,6 +303,8 @@ impl Command {
             Self::Capacity(args) => capacity::run(args),
             Self::Mark(args) => mark::run(&args),
             Self::Trace(args) => trace::run(&args),
+            Self::Init(args) => init::run(&args),
+            Self::Use(args) => use_ledger::run(&args),
             Self::Records(args) => records::run(args),
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),

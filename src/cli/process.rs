@@ -21,8 +21,8 @@ use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
-use stegcluster_platform::{clock, executable, net};
-use stegcluster_server::node::restart::REQUESTED_CRASH;
+use stegcluster_platform::{clock, net};
+use stegcluster_server::node::restart::{REQUESTED_CRASH, same_node};
 use stegcluster_server::node::signals;
 
 use crate::exit;
@@ -160,10 +160,11 @@ pub fn has_exited(pid: Pid) -> bool {
     test_kill_process(pid) == Err(Errno::SRCH)
 }
 
-/// Waits until `has_stopped` returns true, but no longer than a node may take to stop.
-pub fn wait_until(mut has_stopped: impl FnMut() -> bool) {
+/// Waits until `has_stopped` returns true, but no longer than a node may take to stop after work
+/// of at most `work_time`.
+pub fn wait_until(work_time: Duration, mut has_stopped: impl FnMut() -> bool) {
     let started = clock::now();
-    while !has_stopped() && started.elapsed() < STOP_TIMEOUT {
+    while !has_stopped() && started.elapsed() < work_time + STOP_TIMEOUT {
         sleep_blocking(STOP_POLL);
     }
 }
@@ -180,7 +181,7 @@ fn wait_for(node: Pid) -> std::io::Result<ExitStatus> {
 }
 
 fn start(restart: Restart, attempt: u64, port: Option<&TcpListener>) -> anyhow::Result<Pid> {
-    let mut command = executable::command();
+    let mut command = same_node();
     command.args(std::env::args_os().skip(1)).env(INHERITED_TOKEN_VARIABLE, local_token());
     if attempt > 1 {
         command.env(RESTART_VARIABLE, "1");

@@ -14,14 +14,14 @@ use serde::Serialize;
 use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
 use stegcluster_api::cluster::{NodeStatus, split_addr};
 use stegcluster_config::datadir::DataDir;
+use stegcluster_config::ledger::choice::{Choice, NoChoice, Purpose, Reason};
+use stegcluster_config::ledger::{LedgerNode, Situation};
 use stegcluster_config::stored::{NodeData, inspect};
-use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{ConfigError, UserNodes, resolve};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 
+use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;
-use crate::flags::environment;
 use crate::on_demand::claim::{self, ClaimState};
 use crate::{exit, output, process};
 
@@ -31,8 +31,8 @@ use crate::{exit, output, process};
 /// makes another node the leader, and every node finishes its requests. If no node runs, the command
 /// succeeds too. To stop a node and start it again, use `stegcluster serve --restart`.
 ///
-/// If several nodes run, the command stops those in ~/.local/share/stegcluster. Name any other one
-/// with --data-dir. For the node of the Debian package, the command prints the line of `systemctl`
+/// The command stops the nodes of your current ledger, or else a trial. Name any other node with
+/// --data-dir. For the node of the Debian package, the command prints the line of `systemctl`
 /// that you need instead. It does not recognise a systemd unit of your own, which may start the node
 /// again; stop such a unit with `systemctl`.
 #[derive(Debug, clap::Args)]
@@ -68,17 +68,20 @@ pub struct RunningNode {
 /// Stops the nodes that the user means.
 pub fn run(args: &StopArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
-    let named = match &args.data_dir {
-        Some(dir) => Some(dir.clone()),
-        None => match resolve::configured_data_dir(environment::variables()) {
-            Err(ConfigError::NoHome) => None,
-            result => result?,
-        },
+    let choice = match on_this_machine(&settled_situation(args)?, Purpose::Stop) {
+        Ok(choice) => choice,
+        Err(NoChoice::SeveralRun(_)) => {
+            check_identified(processes().iter())?;
+            let steps = RunningNode::all().into_iter().filter(RunningNode::is_own);
+            let steps = steps.map(|node| Step::Stop(node.node_ref()).describe(node.runner()));
+            bail!(
+                "nothing was stopped, because several nodes run. To choose one, {}",
+                steps.format(", or ")
+            )
+        }
+        Err(error) => bail!("nothing was stopped: {error}"),
     };
-    let chosen = match &named {
-        Some(dir) => Vec::from_iter(RunningNode::in_dir(dir)?),
-        None => choose()?,
-    };
+    let chosen = nodes_of(&choice)?;
     for node in &chosen {
         node.check_runner(Step::Stop)?;
         if !args.accept_loss {
@@ -91,13 +94,8 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
     }
     let remaining = RunningNode::all().into_iter().filter(RunningNode::is_own).collect_vec();
     if chosen.is_empty() {
-        let is_meant =
-            |it: &&RunningNode| named.as_ref().is_none_or(|dir| it.processes[0].is_in(dir));
-        if let Some(late) = remaining.iter().find(is_meant) {
-            bail!("nothing was stopped: {} has just started; repeat this command", late.describe());
-        }
         check_identified(processes().iter())?;
-        explain_absence(named.as_deref())?;
+        explain_absence(&choice, remaining.first())?;
     }
     for other in &remaining {
         let step = Step::Stop(other.node_ref()).describe(other.runner());
@@ -111,57 +109,67 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
     Ok(exit::OK)
 }
 
-/// Returns the nodes in the user's default directories, or else the only node.
-fn choose() -> Result<Vec<RunningNode>> {
-    let user = UserNodes::find(UserDirs::of_this_process());
-    let mut chosen = Vec::new();
-    for stored in &user.defaults {
-        chosen.extend(RunningNode::in_dir(&stored.dir)?);
-    }
-    if !chosen.is_empty() {
-        return Ok(chosen);
-    }
-    check_identified(processes().iter())?;
-    let (own, others): (Vec<_>, Vec<_>) =
-        RunningNode::all().into_iter().partition(RunningNode::is_own);
-    if let ([], [other, ..]) = (&own[..], &others[..]) {
-        bail!("nothing was stopped: {} belongs to another user", other.describe());
-    }
-    let steps = own.iter().map(|node| Step::Stop(node.node_ref()).describe(node.runner()));
-    ensure!(
-        own.len() <= 1,
-        "nothing was stopped, because several nodes run. To choose one, {}",
-        steps.format(", or ")
-    );
-    Ok(own)
+/// Reads the situation once each node that is starting has announced itself.
+fn settled_situation(args: &StopArgs) -> Result<Situation> {
+    local_node::settled_processes();
+    situation(args.data_dir.as_deref())
 }
 
-/// Says that there was nothing to stop.
+/// Returns the nodes that run in the directories of `choice`. If those are all nodes of
+/// `serve --local`, it is their common supervisor.
+fn nodes_of(choice: &Choice) -> Result<Vec<RunningNode>> {
+    let running = choice.processes.iter().filter(|it| is_identified(it)).map(|it| &it.data_dir);
+    // Another ledger may be where the current one was.
+    let is_chosen = |node: &&LedgerNode| {
+        choice.reason == Reason::NamedDir || node.content.cluster() == choice.ledger.cluster
+    };
+    let stored = choice.ledger.nodes.iter().filter(is_chosen).map(|node| &node.real_dir);
+    let dirs = running.chain(stored).unique().collect_vec();
+    let mut nodes = Vec::new();
+    for dir in &dirs {
+        nodes.extend(RunningNode::in_dir(dir)?);
+    }
+    let has_only_chosen = |supervised: &RunningNode| {
+        let mut named = supervised.processes.iter().filter(|process| process.name.is_some());
+        named.clone().next().is_some() && named.all(|it| dirs.iter().any(|dir| it.is_in(dir)))
+    };
+    let mut chosen = RunningNode::all().into_iter().filter(has_only_chosen).collect_vec();
+    let chosen_dirs =
+        chosen.iter().flat_map(|it| &it.processes).map(|it| it.data_dir.clone()).collect_vec();
+    nodes.retain(|node| !chosen_dirs.contains(&node.dir));
+    chosen.append(&mut nodes);
+    Ok(chosen)
+}
+
+/// Says that there was nothing to stop. `other` is a node that runs instead.
 ///
 /// # Errors
-/// `named` has never had a node, or a command runs the node there.
-fn explain_absence(named: Option<&Path>) -> Result<()> {
-    let defaults = || UserNodes::find(UserDirs::of_this_process()).defaults;
-    for stored in named.map_or_else(defaults, |dir| vec![inspect(dir)]) {
+/// The user may have meant another node, or a command runs the chosen one.
+fn explain_absence(choice: &Choice, other: Option<&RunningNode>) -> Result<()> {
+    for LedgerNode { dir, .. } in &choice.ledger.nodes {
         ensure!(
-            claim::state(&stored.dir) != ClaimState::Held,
+            claim::state(dir) != ClaimState::Held,
             "nothing was stopped: the node in {} runs for another command, such as `mark`, and \
              ends with that command",
-            stored.dir.escaped()
-        );
-        ensure!(
-            named.is_none() || stored.data != NodeData::Empty,
-            "nothing was stopped: {} has no node; check --data-dir",
-            stored.dir.escaped()
+            dir.escaped()
         );
     }
-    match (named, Runner::current()) {
-        (Some(dir), _) => output::print(&format!("No node runs in {}.\n", dir.escaped())),
-        (None, Runner::Systemd) => {
+    let dir = choice.ledger.dir();
+    match (choice.reason, other, Runner::current()) {
+        (Reason::NamedDir, ..) if inspect(&choice.ledger.nodes[0].dir).data == NodeData::Empty => {
+            bail!("nothing was stopped: {} has no node; check --data-dir", dir.escaped())
+        }
+        (Reason::NamedDir, ..) => output::print(&format!("No node runs in {}.\n", dir.escaped())),
+        (_, Some(other), _) => bail!(
+            "nothing was stopped: your current ledger is not that of {}. To stop that, {}",
+            other.describe(),
+            Step::Stop(other.node_ref()).describe(other.runner())
+        ),
+        (_, None, Runner::Systemd) => {
             let step = Step::Stop(NodeRef::default());
             output::print(&format!("No node runs. To keep a service from restarting, {step}.\n"));
         }
-        (None, _) => output::print("No node runs on this machine.\n"),
+        (_, None, _) => output::print("No node runs on this machine.\n"),
     }
     Ok(())
 }
@@ -246,12 +254,11 @@ impl RunningNode {
 
     /// Fails if the node's open files may be the last copy of its ledger.
     pub fn check_files(&self) -> Result<()> {
-        let seeds =
-            SeedServers { configured: None, token: None, roots: None, on_token_exposed: |_| {} };
+        let seeds = SeedServers::named(None);
         let is_missing_files = |node: &LocalNode| {
             // The node notices a deletion only after some seconds, and its status may need a token.
             let is_gone = matches!(node.data_dir.try_exists(), Ok(false));
-            let cluster = seeds.only(node);
+            let cluster = seeds.only(node, Choice::default());
             let own = cluster.as_ref().and_then(|cluster| cluster.best()?.own());
             is_gone || own.is_some_and(NodeStatus::is_missing_files)
         };

@@ -119,6 +119,11 @@ impl Layer {
         merged
     }
 
+    /// Unsets each setting whose key `is_unwanted`.
+    pub(super) fn remove(&mut self, is_unwanted: impl Fn(&str) -> bool) {
+        self.values.retain(|key, _| !is_unwanted(key));
+    }
+
     /// Applies [`expand_tilde`] to all paths.
     pub(super) fn expand_tildes(&mut self) {
         for (key, value) in &mut self.values {

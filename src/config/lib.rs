@@ -4,8 +4,8 @@
 //! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them.
 //! `layer` and `file` read the sources. [`stored::inspect`] reads a data directory, `start` decides
 //! what a start does, and [`join`] chooses the addresses. [`saved`] is what a node keeps for its next
-//! start, and [`datadir`] has its other files. [`remembered`] lists the nodes that have run for
-//! this user.
+//! start, and [`datadir`] has its other files. [`ledger`] decides which ledger a command
+//! uses.
 
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
@@ -17,12 +17,12 @@ mod file;
 mod heading;
 pub mod join;
 mod layer;
+pub mod ledger;
 pub mod nodes;
 pub mod on_demand;
 mod package;
 mod phase1;
 mod refusal;
-pub mod remembered;
 pub mod resolve;
 pub mod saved;
 mod serve_config;
@@ -40,9 +40,8 @@ pub use self::error::{ConfigError, Source};
 pub use self::layer::Layer;
 pub use self::nodes::{Contact, PeerConfig};
 pub use self::package::Package;
-pub use self::refusal::WayBack;
 pub use self::serve_config::{Lifetime, ServeConfig, Start};
 pub use self::settings::{Settings, SnapshotConfig};
-pub use self::survey::{UserNodes, runner_of_this_machine};
+pub use self::survey::runner_of_this_machine;
 pub use self::timings::{TimingPreset, Timings};
 pub use self::values::SoloAfter;

@@ -1,7 +1,6 @@
 //! Finds out how this machine runs its node, and what the Debian package has here.
 //!
-//! **This only serves advice and refusals.** The package's file may have `init: true`, so no command takes a
-//! setting for a node from it, unless `--config` names it.
+//! No command starts the package's node, or takes a setting for another node from its file.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -11,11 +10,13 @@ use itertools::Itertools as _;
 use stegcluster_api::advice::{NodeRef, PACKAGE_CONFIG, PACKAGE_HOME, Runner};
 use stegcluster_api::ident::NodeName;
 
+use stegcluster_platform::local_node::LocalNode;
 use stegcluster_platform::text_file;
 
 use crate::layer::Layer;
+use crate::ledger::known::{KnownLedger, LedgerNode};
 use crate::nodes::{Machine, NodeList};
-use crate::stored::{members_at, with_id};
+use crate::stored::{Stored, members_at, with_id};
 use crate::user_dirs::{UserDirs, entries};
 use crate::yaml::FILE_BYTES_MAX;
 
@@ -31,10 +32,10 @@ pub struct Package {
     pub nodes: Vec<NodeRef>,
     /// True if the file has a node list, which the commands then use.
     pub has_list: bool,
-    /// True if the file has `init: true`, and this user sees no ledger of the service.
-    pub may_begin_ledger: bool,
+    /// The service's ledger. If no node is known, its only directory is the package's home.
+    pub ledger: KnownLedger,
     /// True if the service has data, or may have some that this user cannot see.
-    pub(super) may_have_data: bool,
+    pub may_have_data: bool,
 }
 
 impl Package {
@@ -66,12 +67,33 @@ impl Package {
             names = own.map(|node| node.name.clone()).collect();
         }
         let node = |name: &NodeName| NodeRef::new(name, &with_id(&data_dir, name));
+        let nodes = names.iter().map(node).collect_vec();
+        let dirs =
+            nodes.iter().flat_map(|node| node.dir.clone()).pad_using(1, |_| PACKAGE_HOME.into());
+        let cluster = members.iter().find_map(Stored::cluster);
+        let ledger_nodes = dirs.map(|dir| LedgerNode::in_dir(&dir)).collect();
         Some(Self {
-            nodes: names.iter().map(node).collect(),
+            ledger: KnownLedger { cluster, has_copies: None, nodes: ledger_nodes },
+            nodes,
             has_list: !listed.is_empty(),
-            may_begin_ledger: layer.text("init") == Some("true") && members.is_empty(),
             may_have_data: !members.is_empty() || may_hide_dirs(Path::new(PACKAGE_HOME)),
         })
+    }
+
+    /// Returns false if the package may be installed only for its binary.
+    pub fn is_in_use(&self) -> bool {
+        self.has_list || self.may_have_data || !self.nodes.is_empty()
+    }
+
+    /// Returns true if `ledger` is in a data directory of the service.
+    pub fn has(&self, ledger: &KnownLedger) -> bool {
+        let mut dirs = ledger.nodes.iter().flat_map(|node| [&node.dir, &node.real_dir]);
+        dirs.any(|dir| dir.starts_with(PACKAGE_HOME)) || self.ledger.shares_dir_with(ledger)
+    }
+
+    /// Returns true if `process` is one of the service.
+    pub(super) fn runs(&self, process: &LocalNode) -> bool {
+        process.runner == Runner::Systemd || process.data_dir.starts_with(PACKAGE_HOME)
     }
 
     /// Returns [`Self::nodes`], or else one node whose name the user must fill in.

@@ -1,4 +1,4 @@
-//! Why `serve` does not start, and how the user gets back to an existing node.
+//! Why `serve` does not start.
 
 use std::path::PathBuf;
 
@@ -10,99 +10,8 @@ use stegcluster_api::shell_word;
 
 use crate::error::{ConfigError, Mismatch};
 use crate::layer::Layer;
-use crate::package::Package;
-use crate::stored::Stored;
-use crate::survey::UserNodes;
-
-/// How the user gets back to a node that has run on this machine.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WayBack {
-    /// Start these members of the user. Only one that is in no default directory has a `dir`.
-    Start(Vec<NodeRef>),
-    /// Start the service of this package.
-    StartService(Package),
-    /// The data of this member is gone.
-    Invite(NodeName),
-    /// The command runs under `sudo`. The package, if it is installed, has no node that is known.
-    LeaveOutSudo(Option<Package>),
-}
-
-impl WayBack {
-    /// Returns the way back to the nodes of `user`, or else to those of the `package`. It prefers
-    /// the `wanted` node. Returns `None` if no node is known.
-    pub fn find(
-        user: &UserNodes,
-        wanted: Option<&NodeName>,
-        package: Option<&Package>,
-    ) -> Option<Self> {
-        let members = user.members();
-        let remembered = user.remembered.iter().map(|(_, stored)| stored);
-        let remembered = remembered.filter(|stored| stored.has_member());
-        let latest = remembered.min_by_key(|stored| stored.name() != wanted);
-        if let Some(latest) = latest
-            && members.iter().all(|member| member.dir != latest.dir)
-        {
-            return Some(Self::Start(vec![latest.node_ref()]));
-        }
-        if !members.is_empty() {
-            return Some(Self::Start(members.into_iter().map(Stored::node_ref_by_name).collect()));
-        }
-        let lost = user.remembered.iter().find(|(node, _)| node.has_network_peers());
-        let lost = lost.and_then(|(node, _)| node.membership.as_ref());
-        match (package, lost) {
-            (Some(package), _) if lost.is_none() || !package.nodes.is_empty() => {
-                Some(Self::StartService(package.clone()))
-            }
-            (_, lost) => Some(Self::Invite(lost?.id.clone())),
-        }
-    }
-
-    /// Returns the advice, without its last full stop.
-    pub fn describe(&self, runner: Runner) -> String {
-        match self {
-            Self::Start(nodes) => match &nodes[..] {
-                [only] => {
-                    let start = Step::StartHere(only.clone());
-                    format!("To start {}, {}", only.name(), start.describe(runner))
-                }
-                _ => {
-                    let start = Step::StartOnOneMachine(nodes.clone());
-                    format!("To start your nodes, {}", start.describe(runner))
-                }
-            },
-            Self::StartService(package) => {
-                let nodes = package.nodes_or_unknown();
-                let invite = Step::InviteBack(nodes[0].clone()).describe(Runner::Systemd);
-                let start = Step::StartOnOneMachine(nodes).describe(Runner::Systemd);
-                if package.may_begin_ledger {
-                    format!(
-                        "If this machine was a member of a cluster and has lost its data, {invite}. \
-                         In any other case, {start}"
-                    )
-                } else {
-                    format!("To start the service of the installed package, {start}")
-                }
-            }
-            Self::Invite(name) => format!(
-                "The data of {name} is gone; to bring it back, {}",
-                Step::Invite(Some(name.clone())).describe(runner)
-            ),
-            Self::LeaveOutSudo(None) => {
-                "Leave out sudo: with it, the command does not find the nodes in your own home \
-                 directory"
-                    .to_owned()
-            }
-            Self::LeaveOutSudo(Some(package)) => {
-                Self::with_sudo_hint(&Self::StartService(package.clone()).describe(runner))
-            }
-        }
-    }
-
-    /// Adds to `advice` about the package's node that sudo hides the user's own nodes.
-    pub fn with_sudo_hint(advice: &str) -> String {
-        format!("{advice}. For a node in your own home directory, leave out sudo")
-    }
-}
+use crate::ledger::WayBack;
+use crate::ledger::choice::NoChoice;
 
 /// Why `serve` does not start.
 #[derive(Debug, Clone, PartialEq)]
@@ -117,10 +26,12 @@ pub(super) enum Refusal {
     NoCredential { id: Option<NodeName>, dir: PathBuf },
     /// `--init` would begin a ledger beside that of `other`.
     SecondLedger { id: NodeName, other: NodeRef },
-    /// A new ledger would take the place of that of `node`, whose data is gone.
-    LostLedger { node: NodeRef, has_peers: bool },
+    /// The start would take the place of the user's ledger.
+    HasLedger(WayBack),
+    /// The start needs the current ledger, and it is unknown which one that is.
+    NoChoice(NoChoice),
     /// The user has these members, and the flags mean none of them.
-    OtherNodes { members: Vec<NodeRef> },
+    OtherNodes { members: Vec<NodeRef>, way_back: WayBack },
     /// A node that has always been alone gets the addresses of other nodes, and no secret for them.
     SingleNode { member: NodeRef },
     /// The invitation or the node list is for another cluster than that of `member`.
@@ -170,13 +81,17 @@ impl Refusal {
                 word(Step::StartHere(other.clone())),
                 name = other.name(),
             )),
-            Self::LostLedger { node, has_peers } => Refused(lost_ledger(node, has_peers, runner)),
-            Self::OtherNodes { members } => Refused(format!(
+            Self::HasLedger(way_back) => Refused(format!(
+                "you already have a ledger, so none was begun. {}",
+                way_back.describe(runner)
+            )),
+            Self::NoChoice(cause) => Refused(cause.to_string()),
+            Self::OtherNodes { members, way_back } => Refused(format!(
                 "this machine already has {}. {}. To leave that cluster and start with an empty \
                  data directory instead, {}",
                 members.iter().map(NodeRef::name).join(", "),
-                WayBack::Start(members.clone()).describe(runner),
-                word(Step::SetAside(NodeRef::default()))
+                way_back.describe(runner),
+                word(Step::SetAside(members[0].clone()))
             )),
             Self::SingleNode { member } => Refused(format!(
                 "{} is a single node with its own ledger, so it joins no other nodes. To keep \
@@ -231,24 +146,6 @@ impl Refusal {
     }
 }
 
-/// Words [`Refusal::LostLedger`].
-fn lost_ledger(node: NodeRef, has_peers: bool, runner: Runner) -> String {
-    let (from_peers, purpose) = if has_peers {
-        let invite = Step::InviteBack(node.clone()).describe(runner);
-        (format!("To get the ledger from the other members, {invite}. "), "To leave that cluster")
-    } else {
-        (String::new(), "To restore a backup, or to give up that ledger")
-    };
-    format!(
-        "the data of {} is gone from {}. A new ledger could not trace its copies, so none was begun. \
-         If the data was moved, or its disk is not mounted, bring it back. {from_peers}{purpose}, \
-         {}. Then run this command again",
-        node.name(),
-        node.dir.clone().unwrap_or_default().display(),
-        Step::SetAside(node.clone()).describe(runner)
-    )
-}
-
 /// Words [`Refusal::NoNode`]. The way to an existing cluster comes before those to a new one.
 fn no_node(node: &NodeRef, is_default: bool, way_back: Option<WayBack>, runner: Runner) -> String {
     let advice = match way_back {
@@ -263,6 +160,6 @@ fn no_node(node: &NodeRef, is_default: bool, way_back: Option<WayBack>, runner: 
     format!(
         "{} has no node. {advice}. To begin a new cluster{place}, {}",
         node.dir.clone().unwrap_or_default().display(),
-        Step::Begin.describe(runner)
+        Step::Begin(node.clone()).describe(runner)
     )
 }

@@ -12,7 +12,7 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
 use crate::defaults;
-use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::error::{Mismatch, Result, Source};
 use crate::file::scalar;
 use crate::join::NetworkSettings;
 use crate::layer::Layer;
@@ -23,8 +23,7 @@ use crate::refusal::Refusal;
 use crate::saved::flag;
 use crate::serve_config::{Lifetime, ServeConfig};
 use crate::settings::{self, NodeSettings, Settings};
-use crate::start::{Decision, StartFlags, decide, name_in_given_dir};
-use crate::stored::{members_at, with_id};
+use crate::start::{Decision, StartFlags, decide};
 use crate::survey::Survey;
 use crate::user_dirs::{UserDirs, expand_tilde};
 use crate::values::SoloAfter;
@@ -35,6 +34,8 @@ pub const CLUSTER_DEFAULT: &str = "stegcluster";
 const REQUESTS_MIB_MIN: u64 = 64;
 /// The environment variable that names the configuration file if `--config` is not given.
 pub const CONFIG_VARIABLE: &str = "STEGCLUSTER_CONFIG";
+/// The environment variable that names the data directory.
+pub const DATA_DIR_VARIABLE: &str = "STEGCLUSTER_DATA_DIR";
 
 /// The settings from each source. Earlier sources override later ones.
 #[derive(Debug, Clone, Default)]
@@ -51,6 +52,15 @@ pub struct Layers {
     pub runner: Runner,
     /// Where the package has its file, unless `file` is from there. Only advice uses it.
     pub package_file: Option<PathBuf>,
+    /// True if the node restarts by itself, or by its supervisor.
+    pub is_restart: bool,
+}
+
+impl Layers {
+    /// Returns what the sources add up to.
+    pub fn given(&self) -> Layer {
+        self.flags.over(&self.environment).over(&self.file)
+    }
 }
 
 /// A valid configuration, and where its values come from.
@@ -72,7 +82,7 @@ impl ResolvedConfig {
     /// Checks what only a start needs: a data directory with a member, or a way to become one.
     ///
     /// # Errors
-    /// [`ConfigError::Refused`], or [`ConfigError::NoHome`].
+    /// [`crate::ConfigError::Refused`], or [`crate::ConfigError::NoHome`].
     pub fn check_start(&self) -> Result<()> {
         match self.refusal.clone() {
             Some(refusal) => Err(refusal.into_error(&self.values, self.runner)),
@@ -135,21 +145,6 @@ pub fn quoted(text: &str) -> String {
     if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
-/// Returns the data directory that `environment` or its configuration file names, if there is one.
-pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<PathBuf>> {
-    let layers = read_layers(Layer::default(), None, environment)?;
-    let layer = layers.environment.over(&layers.file);
-    let given: NodeSettings = layer.parse()?;
-    match &given.data_dir {
-        Some(setting) => {
-            let id = name_in_given_dir(&given, &members_at(setting));
-            Ok(Some(with_id(setting, &id.map_err(|mismatch| layer.locate(mismatch))?)))
-        }
-        None if layers.user_dirs.nodes.is_none() => Err(ConfigError::NoHome),
-        None => Ok(None),
-    }
-}
-
 /// Reads the environment and the configuration file. `file` is the path from `--config`. Without
 /// it, `STEGCLUSTER_CONFIG` names the file.
 pub fn read_layers(
@@ -169,24 +164,26 @@ pub fn read_layers(
         None => Layer::default(),
     };
     let variable = |wanted: &str| environment.iter().find(|(name, _)| name == wanted);
-    if variable(RESTART_VARIABLE).is_some() {
+    let is_restart = variable(RESTART_VARIABLE).is_some();
+    if is_restart {
         flags.replace("init", false);
     }
     let user_dirs = UserDirs::from_variables(|name| Some(variable(name)?.1.as_str().into()));
     let mut environment = Layer::from_environment(environment);
     flags.expand_tildes();
     environment.expand_tildes();
-    Ok(Layers { flags, environment, file, user_dirs, runner, package_file })
+    Ok(Layers { flags, environment, file, user_dirs, runner, package_file, is_restart })
 }
 
 /// Merges the layers and checks the result.
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
-    let mut layer = layers.flags.over(&layers.environment).over(&layers.file);
+    let mut layer = layers.given();
     let given: NodeSettings = layer.parse()?;
     let flags = StartFlags {
         node: &given,
         has_secret_file: layer.has("secret_file"),
         allows_less_protection: layer.parse_or("allow_less_protection", false)?,
+        is_restart: layers.is_restart,
     };
     let survey = Survey::take(&given, &layers.user_dirs, layers.package_file.as_deref());
     let Decision { id, stored, start, refusal } =

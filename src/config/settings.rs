@@ -52,10 +52,11 @@ pub(super) struct NodeSettings {
     /// RAFT_PORT to PORT minus 3080.
     #[arg(long = "peers", env = "STEGCLUSTER_PEERS", value_name = "LIST", action = ArgAction::Append)]
     pub nodes: Option<NodeList>,
-    /// Begin a ledger, unless this node has one
+    /// Begin a ledger, unless you have one
     ///
     /// This starts a new cluster with this node as its only member, and with an empty database of
-    /// records. If the node already has a ledger, it keeps it. With --listen 0.0.0.0, other
+    /// records. If the directory in --data-dir has a ledger, the node keeps it. Without that flag,
+    /// it runs your current ledger, wherever that is. With --listen 0.0.0.0, other
     /// machines can join by invitation.
     #[arg(long)]
     pub init: bool,
@@ -70,7 +71,8 @@ pub(super) struct NodeSettings {
     pub invitation: Option<Invitation>,
     /// The node's data directory [default: ~/.local/share/stegcluster/node]
     ///
-    /// If you run a second node on the same machine, it uses ~/.local/share/stegcluster/node-{id}.
+    /// Without --peers and --join, the default is the directory of your current ledger. If you run a
+    /// second node on the same machine, it uses ~/.local/share/stegcluster/node-{id}.
     /// In any path, {id} stands for the node's name.
     #[arg(long, env = "STEGCLUSTER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

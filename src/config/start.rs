@@ -1,19 +1,20 @@
 //! Decides which node starts, in which data directory, and how it gets into its cluster. Begin with
 //! [`decide`], which changes nothing. `tests/it/start.rs` shows its decisions in a table.
 //!
-//! Only the flags and the data directories choose the node. What the machine remembers improves the
-//! advice, and prevents a new ledger in the place of a lost one.
+//! A node without a directory and without addresses is that of the current ledger. **A ledger begins
+//! only with [`Start::Init`], which only [`choose_start`] returns,** and never for a restart.
 
 use std::path::Path;
 
 use itertools::Itertools as _;
 use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::local_node::LocalNode;
 
 use crate::error::Mismatch;
-use crate::refusal::{Refusal, WayBack};
-use crate::remembered::is_discarded;
+use crate::ledger::WayBack;
+use crate::ledger::choice::no_current_ledger;
+use crate::ledger::current::Current;
+use crate::refusal::Refusal;
 use crate::serve_config::Start;
 use crate::settings::NodeSettings;
 use crate::stored::{NodeData, PeerHistory, Stored, StoredSettings, with_id};
@@ -26,6 +27,8 @@ pub(super) struct StartFlags<'a> {
     pub node: &'a NodeSettings,
     pub has_secret_file: bool,
     pub allows_less_protection: bool,
+    /// True if the node restarts by itself, or by its supervisor.
+    pub is_restart: bool,
 }
 
 /// What a start does.
@@ -42,54 +45,78 @@ pub(super) struct Decision<'a> {
 pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<Decision<'a>> {
     let (id, stored) = match &flags.node.data_dir {
         Some(setting) => choose_given_dir(flags, setting, survey)?,
-        None => choose_default_dir(flags, survey)?,
+        None => match choose_current_dir(flags.node, survey)? {
+            Some(current) => current,
+            None => choose_default_dir(flags, survey)?,
+        },
     };
     check_usable(flags, stored)?;
     let start = choose_start(flags, &id, stored)?;
     if matches!(stored.data, NodeData::Outdated(_)) && start != Start::Isolated {
         return Err(Refusal::Outdated { id, dir: stored.dir.clone() });
     }
-    let refusal = if flags.node.data_dir.is_none() && survey.user.dirs.nodes.is_none() {
+    let refusal = if flags.node.data_dir.is_none() && survey.dirs.nodes.is_none() {
         Some(Refusal::NoHome)
     } else if stored.history == PeerHistory::NotSaved && !has_addresses(flags.node) {
         let id = stored.name().unwrap_or(&id).clone();
         Some(Refusal::PeersNotSaved { id, dir: stored.dir.clone() })
-    } else if start == Start::Init {
-        refuse_after_loss(flags, stored, survey)
     } else if start == Start::NoNode {
-        let is_default = stored.dir.parent() == survey.user.dirs.nodes.as_deref();
-        let has_service = survey.package.as_ref().is_some_and(|it| !it.nodes.is_empty());
-        let way_back = if survey.user.dirs.is_sudo && is_default && !has_service {
-            Some(WayBack::LeaveOutSudo(survey.package.clone()))
-        } else {
-            WayBack::find(&survey.user, flags.node.id.as_ref(), survey.package.as_ref())
-        };
+        let is_default = stored.dir.parent() == survey.dirs.nodes.as_deref();
         let node = NodeRef { name: flags.node.id.clone(), dir: Some(stored.dir.clone()) };
-        Some(Refusal::NoNode { node, is_default, way_back })
+        match &survey.current {
+            Current::Several(_) | Current::Unreadable(..) if is_default => {
+                Some(Refusal::NoChoice(no_current_ledger(&survey.current)))
+            }
+            _ => Some(Refusal::NoNode { node, is_default, way_back: way_back(is_default, survey) }),
+        }
     } else {
-        None
+        refuse_second_ledger(flags.node, &start, stored, survey)
     };
     Ok(Decision { id, stored, start, refusal })
 }
 
-/// Returns a refusal if a new ledger in `stored` would take the place of one whose data is gone.
-/// Without `data_dir`, that is any ledger of this user, except for a cluster on this machine alone.
-fn refuse_after_loss(flags: &StartFlags<'_>, stored: &Stored, survey: &Survey) -> Option<Refusal> {
-    let is_replaced = |node: &LocalNode| {
-        let is_own_ledger = node.has_network_peers() || node.peers.is_empty();
-        node.is_in(&stored.dir)
-            || (flags.node.data_dir.is_none() && is_own_ledger && !is_discarded(node))
+/// Returns the way back to the user's ledger, or else to the package's.
+fn way_back(is_default: bool, survey: &Survey) -> Option<WayBack> {
+    let package = survey.package.as_ref();
+    let service = package.map(|package| package.nodes_or_unknown());
+    let has_service = package.is_some_and(|package| !package.nodes.is_empty());
+    match &survey.current {
+        _ if survey.dirs.is_sudo && is_default && !has_service => {
+            Some(WayBack::LeaveOutSudo(service))
+        }
+        Current::One(ledger) => Some(WayBack::to(ledger, true, package)),
+        _ => service.map(WayBack::StartService),
+    }
+}
+
+/// Returns a refusal if this start would take the place of the user's ledger. `--init` without a
+/// directory must resume that ledger, and no other one may begin where its data was.
+fn refuse_second_ledger(
+    node: &NodeSettings,
+    start: &Start,
+    stored: &Stored,
+    survey: &Survey,
+) -> Option<Refusal> {
+    let known = survey.ledger_of(stored);
+    let is_replaced = match known {
+        _ if *start == Start::Init && known.is_some() => true,
+        _ if !node.init || node.data_dir.is_some() || has_addresses(node) => false,
+        // The node explains a damaged identity, or repairs it.
+        Some(ledger) => stored.cluster().zip(ledger.cluster).is_some_and(|(now, was)| now != was),
+        None => survey.current != Current::None,
     };
-    let mut remembered = survey.user.remembered.iter();
-    let (lost, _) = remembered.find(|(node, data)| !data.has_member() && is_replaced(node))?;
-    Some(Refusal::LostLedger {
-        node: NodeRef::new(&lost.membership.as_ref()?.id, &lost.data_dir),
-        has_peers: !lost.peers.is_empty(),
+    if !is_replaced {
+        return None;
+    }
+    let way_back = |ledger| WayBack::to(ledger, true, survey.package.as_ref());
+    Some(match (known, &survey.current) {
+        (Some(ledger), _) | (None, Current::One(ledger)) => Refusal::HasLedger(way_back(ledger)),
+        (None, other) => Refusal::NoChoice(no_current_ledger(other)),
     })
 }
 
 /// Returns the node's name if `data_dir` is set. Without `--id`, it is the only member there.
-pub(super) fn name_in_given_dir(
+fn name_in_given_dir(
     node: &NodeSettings,
     members: &[Stored],
 ) -> std::result::Result<NodeName, Mismatch> {
@@ -121,20 +148,44 @@ fn choose_given_dir<'a>(
     Ok((id, stored))
 }
 
-fn choose_default_dir<'a>(
-    flags: &StartFlags<'_>,
+/// Returns the member of the current ledger that the flags mean, if they mean one.
+fn choose_current_dir<'a>(
+    node: &NodeSettings,
     survey: &'a Survey,
-) -> Result<(NodeName, &'a Stored)> {
-    let node = flags.node;
-    let members = survey.user.members();
-    let own = match (&node.id, &members[..]) {
-        (None, [only]) => Some(*only),
+) -> Result<Option<(NodeName, &'a Stored)>> {
+    let Current::One(ledger) = &survey.current else { return Ok(None) };
+    let package = survey.package.as_ref();
+    if has_addresses(node) || package.is_some_and(|package| package.has(ledger)) {
+        return Ok(None);
+    }
+    let nodes = ledger.nodes.iter().map(|it| survey.at(&it.dir));
+    let members = nodes.filter(|stored| stored.has_member()).collect_vec();
+    if node.id.is_none() && members.len() > 1 {
+        let members = members.into_iter().map(|it| survey.node_ref(it)).collect();
+        return Err(Refusal::OtherNodes { members, way_back: WayBack::to(ledger, true, package) });
+    }
+    Ok(meant_member(node, &members).map(|own| (node.name_or(own.name()), own)))
+}
+
+/// Returns that of the `members` which `--id` means. Without that flag, it is the only one.
+fn meant_member<'a>(node: &NodeSettings, members: &[&'a Stored]) -> Option<&'a Stored> {
+    match (&node.id, members) {
+        (None, [only]) => Some(only),
         (None, _) => None,
         (Some(id), _) => {
             let named = members.iter().find(|member| member.name() == Some(id));
             named.or_else(|| members.iter().find(|member| member.name().is_none())).copied()
         }
-    };
+    }
+}
+
+fn choose_default_dir<'a>(
+    flags: &StartFlags<'_>,
+    survey: &'a Survey,
+) -> Result<(NodeName, &'a Stored)> {
+    let node = flags.node;
+    let members = survey.defaults.iter().collect_vec();
+    let own = meant_member(node, &members);
     let id = node.name_or(own.and_then(Stored::name));
     if let Some(member) = own.or(members.first().copied()) {
         check_cluster(flags, &id, member, survey)?;
@@ -150,13 +201,13 @@ fn choose_default_dir<'a>(
         members.iter().filter_map(|member| member.name()).any(|name| neighbours.contains(&name));
     let joins = node.id.is_some() && (node.join.is_some() || has_member_as_neighbour);
     if !members.is_empty() && !joins {
-        let members = members.into_iter().map(Stored::node_ref_by_name).collect();
-        return Err(Refusal::OtherNodes { members });
+        let members = members.into_iter().map(|it| survey.node_ref(it)).collect_vec();
+        return Err(Refusal::OtherNodes { way_back: WayBack::Start(members.clone()), members });
     }
     // The list decides which node is the first, so that nodes that start together need no lock.
-    let first = survey.at(&survey.user.dirs.first_node_dir());
+    let first = survey.at(&survey.dirs.first_node_dir());
     let is_first = neighbours.iter().all(|neighbour| id < **neighbour) && !first.has_member();
-    let stored = if is_first { first } else { survey.at(&survey.user.dirs.further_node_dir(&id)) };
+    let stored = if is_first { first } else { survey.at(&survey.dirs.further_node_dir(&id)) };
     Ok((id, stored))
 }
 
@@ -182,7 +233,7 @@ fn check_cluster(
     // With a secret file, the listed nodes can join a single node without invitations.
     let is_listed = member.name() == Some(id) && node.listed().iter().any(|it| it.name == *id);
     let grows = is_single && is_listed && flags.has_secret_file && node.join.is_none();
-    let member_ref = if is_dir_given { member.node_ref() } else { member.node_ref_by_name() };
+    let member_ref = if is_dir_given { member.node_ref() } else { survey.node_ref(member) };
     if is_invited_elsewhere {
         return Err(Refusal::OtherCluster { member: member_ref });
     }
@@ -237,7 +288,7 @@ fn choose_start(flags: &StartFlags<'_>, id: &NodeName, stored: &Stored) -> Resul
         Err(Refusal::NoCredential { id: node.id.clone(), dir: stored.dir.clone() })
     } else if has_peers {
         Ok(Start::Form)
-    } else if node.init || node.nodes.is_some() {
+    } else if (node.init || node.nodes.is_some()) && !flags.is_restart {
         Ok(Start::Init)
     } else {
         Ok(Start::NoNode)
@@ -280,7 +331,6 @@ fn check_not_a_copy(id: &NodeName, stored: &Stored) -> Result<()> {
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use std::fs;
-    use stegcluster_platform::local_node::{LocalNode, RememberedMembership};
 
     use serde_json::json;
     use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
@@ -294,6 +344,8 @@ mod tests {
     };
     use crate::error::Result;
     use crate::layer::Layer;
+    use crate::ledger::LedgerNode;
+    use crate::ledger::current::{Current, Occasion};
     use crate::resolve::{Layers, resolve};
     use crate::saved::{SavedMember, SavedSettings};
     use crate::stored::inspect;
@@ -350,15 +402,8 @@ mod tests {
             dir.save(BOOTSTRAP_FILE, &json!({"chosen": {"founders": founders}})).unwrap();
             let member = SavedMember::new(&config, &config.advertise, config.contacts().collect());
             SavedSettings::save(&dir, &config, Some(member)).unwrap();
-            let node = LocalNode {
-                peers: config.contacts().map(|it| it.http_addr).collect(),
-                membership: Some(RememberedMembership { id: config.id.clone(), cluster: CLUSTER }),
-                data_dir: config.data_dir,
-                ..LocalNode::default()
-            };
-            fs::create_dir_all(self.path("state")).unwrap();
-            fs::write(self.path("state").join(config.id.as_str()), json!(node).to_string())
-                .unwrap();
+            let ledger = LedgerNode::in_dir(&config.data_dir).into();
+            Current::update(&self.user(), |it| it.with_running(&ledger, Occasion::Start)).unwrap();
         }
 
         fn delete(&self, dir: &str) {
@@ -437,8 +482,9 @@ mod tests {
     fn refusal_first_names_the_way_to_an_existing_member() {
         let home = Home::new();
         home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
-        home.assert_refuses("", "no node. To start n2, run `stegcluster serve --data-dir ");
-        let user_dirs = UserDirs { is_sudo: true, ..home.user() };
+        assert_eq!(home.config("").unwrap().data_dir, home.path("real"));
+        home.assert_refuses("id=n3", "no node. To start n2, run `stegcluster serve`");
+        let user_dirs = UserDirs { is_sudo: true, state: None, ..home.user() };
         let resolved = resolve(&Layers { user_dirs, ..Layers::default() }).unwrap();
         let error = resolved.check_start().unwrap_err();
         assert!(error.to_string().contains("no node. Leave out sudo"), "{error}");
@@ -513,6 +559,19 @@ mod tests {
         let home = Home::new();
         home.run("nodes=n1=127.0.0.1:8081/127.0.0.2:5001,n2=127.0.0.1:8082");
         assert_eq!(home.assert_uses("", "node").raft_advertise, "127.0.0.2:5001");
+    }
+
+    #[test]
+    fn restart_never_begins_a_ledger() {
+        for setting in ["init=true", "nodes=n1=127.0.0.1"] {
+            let home = Home::new();
+            let mut flags = Layer::default();
+            flags.assignment(setting).unwrap();
+            let layers = Layers { flags, user_dirs: home.user(), ..Layers::default() };
+            assert_eq!(resolve(&layers).unwrap().config.start, Start::Init);
+            let restart = resolve(&Layers { is_restart: true, ..layers }).unwrap();
+            assert_eq!(restart.config.start, Start::NoNode);
+        }
     }
 
     #[test]

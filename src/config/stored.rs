@@ -6,13 +6,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
+use stegcluster_platform::draft::real_path;
 
 use crate::datadir::{
     BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDir, DataDirError, Identity, SECRET_FILE, load_json,
 };
 use crate::saved::{SavedMember, SavedSettings};
 use crate::serve_config::{ServeConfig, Start};
-use crate::user_dirs::entries;
+use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs, entries};
 
 /// The node with this id has begun its cluster.
 const FIRST_FOUNDER: RaftId = RaftId(1);
@@ -22,6 +23,8 @@ const FIRST_FOUNDER: RaftId = RaftId(1);
 pub struct Stored {
     /// The path that was read.
     pub dir: PathBuf,
+    /// The same place, as an absolute path without symbolic links.
+    pub real_dir: PathBuf,
     /// Whether a node has run there, and what became of it.
     pub data: NodeData,
     /// What that node has saved for its next start.
@@ -113,6 +116,7 @@ pub fn inspect(dir: &Path) -> Stored {
     };
     Stored {
         dir: dir.to_owned(),
+        real_dir: real_path(dir),
         history: read_history(dir, &data, &settings),
         has_secret: dir.join(SECRET_FILE).exists(),
         original: find_original(dir, &data, &settings),
@@ -136,9 +140,15 @@ pub(super) fn members_at(data_dir: &Path) -> Vec<Stored> {
     nodes
 }
 
+/// Inspects the default data directories. The first one need not exist. Blocks on the disk.
+pub fn default_nodes(dirs: &UserDirs) -> Vec<Stored> {
+    let Some(parent) = &dirs.nodes else { return Vec::new() };
+    [vec![inspect(&parent.join(FIRST_NODE_DIR))], nodes_in(parent, FURTHER_NODE_PREFIX)].concat()
+}
+
 /// Inspects the subdirectories of `parent` whose name is `prefix` and the name of their node. That
 /// leaves out copies.
-pub(super) fn nodes_in(parent: &Path, prefix: &str) -> Vec<Stored> {
+fn nodes_in(parent: &Path, prefix: &str) -> Vec<Stored> {
     let node = |dir: PathBuf| {
         let name = dir.file_name()?.to_str()?.strip_prefix(prefix)?;
         let stored = inspect(&dir);
@@ -249,11 +259,6 @@ impl Stored {
     /// Returns this node for a message whose commands must name the directory.
     pub fn node_ref(&self) -> NodeRef {
         NodeRef { name: self.name().cloned(), dir: Some(self.dir.clone()) }
-    }
-
-    /// Returns this node for a message whose commands find the directory by themselves.
-    pub(super) fn node_ref_by_name(&self) -> NodeRef {
-        NodeRef { dir: None, ..self.node_ref() }
     }
 
     pub(super) fn cluster(&self) -> Option<ClusterUuid> {

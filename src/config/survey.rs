@@ -2,50 +2,19 @@
 //! I/O.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{PACKAGE_HOME, Runner};
+use stegcluster_api::advice::{NodeRef, Runner};
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::local_node::LocalNode;
 
+use crate::ledger::KnownLedger;
+use crate::ledger::current::Current;
 use crate::nodes::{Machine, PeerConfig};
 use crate::package::{Package, is_in_our_container};
 use crate::settings::NodeSettings;
-use crate::stored::{NodeData, Stored, inspect, members_at, nodes_in, with_id};
-use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs};
-
-/// The nodes of the current user.
-pub struct UserNodes {
-    /// Where this user's files are.
-    pub dirs: UserDirs,
-    /// The default data directories. The first one need not exist.
-    pub defaults: Vec<Stored>,
-    /// The nodes that this machine remembers, the newest first, each with its data directory.
-    pub(super) remembered: Vec<(LocalNode, Stored)>,
-}
-
-impl UserNodes {
-    /// Inspects the data directories of the user with these `dirs`. Blocks on the disk.
-    pub fn find(dirs: UserDirs) -> Self {
-        let mut defaults = Vec::new();
-        if let Some(parent) = &dirs.nodes {
-            defaults.push(inspect(&parent.join(FIRST_NODE_DIR)));
-            defaults.extend(nodes_in(parent, FURTHER_NODE_PREFIX));
-        }
-        let with_data = |(_, node): (PathBuf, LocalNode)| {
-            let stored = inspect(&node.data_dir);
-            (node, stored)
-        };
-        let remembered = dirs.remembered().into_iter().map(with_data).collect();
-        Self { dirs, defaults, remembered }
-    }
-
-    /// Returns the default data directories that have a member.
-    pub fn members(&self) -> Vec<&Stored> {
-        self.defaults.iter().filter(|stored| stored.has_member()).collect()
-    }
-}
+use crate::stored::{NodeData, Stored, default_nodes, inspect, members_at, with_id};
+use crate::user_dirs::UserDirs;
 
 /// Returns how the node of this machine runs, as far as a command can tell. Blocks on the disk.
 pub fn runner_of_this_machine() -> Runner {
@@ -53,21 +22,22 @@ pub fn runner_of_this_machine() -> Runner {
         return Runner::Container;
     }
     let Some(package) = Package::find() else { return Runner::Terminal };
-    // Some people install the package only for its binary.
-    let user = UserNodes::find(UserDirs::of_this_process());
-    let with_data = user.defaults.iter().filter(|stored| stored.data != NodeData::Empty);
-    // A member that has lost its data counts too.
-    let remembered = user.remembered.iter();
-    let remembered = remembered
-        .filter(|(node, stored)| stored.data != NodeData::Empty || node.has_network_peers());
-    let mut own = with_data.chain(remembered.map(|(_, stored)| stored));
-    let has_own_node = own.any(|stored| !stored.dir.starts_with(PACKAGE_HOME));
-    if has_own_node && !package.has_list { Runner::Terminal } else { Runner::Systemd }
+    let dirs = UserDirs::of_this_process();
+    let is_forming = |stored: &Stored| matches!(stored.data, NodeData::Unformed(_));
+    let has_own_node = match Current::load(&dirs, Some(&package)) {
+        Current::One(ledger) => !package.has(&ledger),
+        // Some people install the package only for its binary.
+        _ => !package.is_in_use() && default_nodes(&dirs).iter().any(is_forming),
+    };
+    if has_own_node { Runner::Terminal } else { Runner::Systemd }
 }
 
 /// What this machine has, as far as a start with certain settings may need it.
 pub(super) struct Survey {
-    pub user: UserNodes,
+    pub dirs: UserDirs,
+    pub current: Current,
+    /// The members in the default data directories.
+    pub defaults: Vec<Stored>,
     /// `None` if the package is not installed, or if this start is that of its service.
     pub package: Option<Package>,
     /// The members in the directories that the setting `data_dir` can mean, whatever its `{id}` is.
@@ -81,21 +51,29 @@ pub(super) struct Survey {
 impl Survey {
     /// Inspects the directories that `flags` can mean, and the own addresses. Blocks on the disk.
     pub fn take(flags: &NodeSettings, dirs: &UserDirs, package_file: Option<&Path>) -> Self {
+        let package = package_file.and_then(Package::read);
+        let current = Current::load(dirs, package.as_ref());
         let given = flags.data_dir.as_deref().map(members_at).unwrap_or_default();
         let own_name = flags.name_or(None);
         let candidates = match &flags.data_dir {
             Some(setting) => {
                 let names = given.iter().filter_map(Stored::name).chain([&own_name]);
-                names.map(|name| with_id(setting, name)).unique().collect()
+                names.map(|name| with_id(setting, name)).unique().collect_vec()
             }
-            None => vec![dirs.first_node_dir(), dirs.further_node_dir(&own_name)],
+            None => {
+                let nodes = current.ledgers().iter().flat_map(|ledger| &ledger.nodes);
+                let defaults = [dirs.first_node_dir(), dirs.further_node_dir(&own_name)];
+                nodes.map(|node| node.dir.clone()).chain(defaults).unique().collect()
+            }
         };
         let machine = |node: PeerConfig| (node.name, Machine::at(&node.raft_addr));
         Self {
-            user: UserNodes::find(dirs.clone()),
-            package: package_file.and_then(Package::read),
+            dirs: dirs.clone(),
+            defaults: default_nodes(dirs).into_iter().filter(Stored::has_member).collect(),
             candidates: candidates.iter().map(|dir| inspect(dir)).collect(),
             machines: flags.listed().into_iter().map(machine).collect(),
+            current,
+            package,
             given,
         }
     }
@@ -104,6 +82,18 @@ impl Survey {
     pub fn at(&self, dir: &Path) -> &Stored {
         let found = self.candidates.iter().find(|stored| stored.dir == dir);
         found.expect("the survey has each directory that its settings can mean")
+    }
+
+    /// Returns the ledger that the user's file places in the directory of `stored`.
+    pub fn ledger_of(&self, stored: &Stored) -> Option<&KnownLedger> {
+        self.current.ledgers().iter().find(|ledger| ledger.node_in(&stored.real_dir).is_some())
+    }
+
+    /// Returns the node in `stored` for a message. Commands find the current ledger by themselves.
+    pub fn node_ref(&self, stored: &Stored) -> NodeRef {
+        let is_current =
+            matches!(self.current, Current::One(_)) && self.ledger_of(stored).is_some();
+        if is_current { NodeRef { dir: None, ..stored.node_ref() } } else { stored.node_ref() }
     }
 
     /// Returns the other nodes that the list places on the machine of `id`.

@@ -1,10 +1,7 @@
 //! The directories of the current user, by the XDG Base Directory Specification.
 //!
-//! The user's nodes keep their data in one place, whatever the working directory is. The state
-//! directory remembers each node apart from its data, so that commands find its peers while it is
-//! down.
+//! The user's nodes keep their data in one place, whatever the working directory is.
 
-use std::cmp::Reverse;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +9,7 @@ use std::{env, fs};
 
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::local_node::LocalNode;
+use stegcluster_platform::draft::real_path;
 
 use crate::datadir::{START_OVER_INFIX, USER_NODES_PARENT};
 
@@ -22,24 +19,24 @@ pub const FIRST_NODE_DIR: &str = "node";
 pub const FURTHER_NODE_PREFIX: &str = "node-";
 /// The parent of the default data directories, as the settings show it without a home directory.
 const UNKNOWN_PARENT: &str = "~/.local/share/stegcluster";
-/// At most this many files of the state directory are read.
-const REMEMBERED_MAX: usize = 256;
+/// In the usual state directory, this file names the current ledger.
+const LEDGER_FILE: &str = "current-ledger.json";
 /// In the state directory, this has a symbolic link to each directory that `start-over` has set
 /// aside.
 const SET_ASIDE_DIR: &str = "set-aside";
 /// Likewise, this has a link to each data directory that has become a backup.
 const CONVERTED_DIR: &str = "converted";
-/// Likewise, this has a link to the directory of each cluster that `serve --local` has kept.
-const LOCAL_CLUSTERS_DIR: &str = "local-clusters";
 /// In the state directory, this has the log files of the nodes.
 const LOGS_DIR: &str = "logs";
 
 /// Where this user's files are. A path is `None` if the environment has no home directory.
 #[derive(Debug, Clone, Default)]
 pub struct UserDirs {
+    /// The home directory.
+    pub home: Option<PathBuf>,
     /// The parent of the default data directories.
     pub nodes: Option<PathBuf>,
-    /// The directory with a [`LocalNode`] for each node that has run here.
+    /// The directory with the logs, and with links to old data.
     pub state: Option<PathBuf>,
     /// The directory for files that may be deleted at any time.
     pub cache: Option<PathBuf>,
@@ -58,11 +55,31 @@ impl UserDirs {
         let absolute = |name| variable(name).filter(|path| path.is_absolute());
         let base = |name, in_home| absolute(name).or_else(|| Some(absolute("HOME")?.join(in_home)));
         Self {
+            home: absolute("HOME"),
             nodes: base("XDG_DATA_HOME", ".local/share").map(|it| it.join(USER_NODES_PARENT)),
             state: base("XDG_STATE_HOME", ".local/state").map(|it| it.join("stegcluster")),
             cache: base("XDG_CACHE_HOME", ".cache").map(|it| it.join("stegcluster")),
             is_sudo: variable("SUDO_USER").is_some(),
         }
+    }
+
+    /// Returns the directories that the user has without any XDG variable, and then these.
+    pub(super) fn with_usual(&self) -> impl Iterator<Item = Self> {
+        let home = |name: &str| if name == "HOME" { self.home.clone() } else { None };
+        [Self::from_variables(home), self.clone()].into_iter()
+    }
+
+    /// Returns the file that names the current ledger. An editor's terminal may have XDG variables
+    /// of its own, so they count only without a home directory.
+    pub fn ledger_file(&self) -> Option<PathBuf> {
+        Some(self.with_usual().find_map(|dirs| dirs.state)?.join(LEDGER_FILE))
+    }
+
+    /// Returns false if `dir` is in the temporary directory, but outside the home directory. A
+    /// ledger there does not become current by itself. Blocks on the disk.
+    pub fn is_lasting(&self, dir: &Path) -> bool {
+        let is_in = |parent: &Path| real_path(dir).starts_with(real_path(parent));
+        !is_in(&env::temp_dir()) || self.home.as_deref().is_some_and(is_in)
     }
 
     /// Returns the default data directory of a machine's first node.
@@ -89,29 +106,15 @@ impl UserDirs {
         self.add_link(SET_ASIDE_DIR, dir)
     }
 
-    /// Remembers that `serve --local` keeps a cluster in `dir`. Blocks on the disk.
-    pub fn remember_local_cluster(&self, dir: &Path) -> std::io::Result<()> {
-        self.add_link_once(LOCAL_CLUSTERS_DIR, dir)
-    }
-
     /// Remembers that the data directory `dir` has become a backup. Blocks on the disk.
     pub fn remember_converted(&self, dir: &Path) -> std::io::Result<()> {
-        self.add_link_once(CONVERTED_DIR, dir)
+        let dir = std::path::absolute(dir)?;
+        if self.converted().contains(&dir) { Ok(()) } else { self.add_link(CONVERTED_DIR, &dir) }
     }
 
     /// Returns the directories of [`Self::remember_converted`]. Blocks on the disk.
     pub fn converted(&self) -> Vec<PathBuf> {
         self.link_targets(CONVERTED_DIR).collect()
-    }
-
-    /// Returns the directories of [`Self::remember_local_cluster`]. Blocks on the disk.
-    pub(super) fn local_clusters(&self) -> Vec<PathBuf> {
-        self.link_targets(LOCAL_CLUSTERS_DIR).collect()
-    }
-
-    fn add_link_once(&self, subdir: &str, dir: &Path) -> std::io::Result<()> {
-        let dir = std::path::absolute(dir)?;
-        if self.link_targets(subdir).contains(&dir) { Ok(()) } else { self.add_link(subdir, &dir) }
     }
 
     fn add_link(&self, subdir: &str, target: &Path) -> std::io::Result<()> {
@@ -138,18 +141,6 @@ impl UserDirs {
             .chain(defaults)
             .filter(|dir| dir.try_exists().unwrap_or(true))
             .collect()
-    }
-
-    /// Returns the files in the state directory and their nodes, the newest first. Blocks on the
-    /// disk.
-    pub fn remembered(&self) -> Vec<(PathBuf, LocalNode)> {
-        let read = |file: PathBuf| {
-            let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
-            node.membership.is_some().then_some((file, node))
-        };
-        let modified = |file: &Path| file.metadata().and_then(|it| it.modified()).ok();
-        let files = self.state.iter().flat_map(|dir| entries(dir)).take(REMEMBERED_MAX);
-        files.filter_map(read).sorted_by_cached_key(|(file, _)| Reverse(modified(file))).collect()
     }
 }
 
@@ -187,8 +178,7 @@ mod tests {
         let user = UserDirs {
             nodes: Some(path("nodes")),
             state: Some(path("state")),
-            cache: None,
-            is_sudo: false,
+            ..UserDirs::default()
         };
         let dirs = ["data/n1.old-1", "nodes/node-n2.old-1", "nodes/node"].map(path);
         dirs.iter().for_each(|dir| fs::create_dir_all(dir).unwrap());

@@ -278,7 +278,8 @@ impl MemberChange {
         let server = &self.client.servers().default_to_https(new.server.clone());
         // The node at that address may belong to another cluster, which only its status tells.
         let any_cluster = self.client.servers().clone().in_cluster(None);
-        let probe = Client::new(any_cluster, RetryPolicy::default(), self.client.stop_signal().clone());
+        let probe =
+            Client::new(any_cluster, RetryPolicy::default(), self.client.stop_signal().clone());
         let mut responses = self.client.statuses(STATUS_TIMEOUT);
         let best = health::most_current(responses.iter().flatten()).cloned();
         let first = responses.swap_remove(0);

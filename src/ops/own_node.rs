@@ -4,9 +4,10 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use stegcluster_api::advice::{Runner, Step};
-use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Package, UserNodes, WayBack};
-use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_config::Package;
+use stegcluster_config::ledger::WayBack;
+use stegcluster_config::ledger::choice::Choice;
+use stegcluster_platform::local_node::LocalNode;
 use stegcluster_platform::net::own_address;
 
 /// The state of a user's node that does not respond. It displays as advice, without the last full
@@ -24,24 +25,13 @@ pub enum OwnNode {
 }
 
 impl OwnNode {
-    /// Looks at the running nodes, the user's data directories and the package. Blocks.
-    pub fn examine() -> Self {
-        if let Some(running) = local_node::running().iter().find(|node| node.is_trusted) {
+    /// Returns the state of the node that a command has chosen. Blocks.
+    pub fn of(choice: &Choice) -> Self {
+        if let Some(running) = choice.processes.iter().find(|node| node.is_trusted) {
             return Self::running(running);
         }
-        Self::not_running()
-    }
-
-    /// Like [`Self::examine`], if no node with a lasting ledger runs.
-    pub fn not_running() -> Self {
-        let user = UserNodes::find(UserDirs::of_this_process());
-        let package = Package::find();
-        match package {
-            Some(package) if Runner::current() == Runner::Systemd => {
-                Self::Stopped(WayBack::StartService(package))
-            }
-            _ => WayBack::find(&user, None, None).map_or(Self::Unknown, Self::Stopped),
-        }
+        let service = || Some(WayBack::StartService(Package::find()?.nodes_or_unknown()));
+        choice.way_back.clone().or_else(service).map_or(Self::Unknown, Self::Stopped)
     }
 
     fn running(node: &LocalNode) -> Self {
@@ -79,7 +69,11 @@ pub(crate) fn not_found(own: &OwnNode) -> [String; 3] {
          three nodes on this machine, {}",
         Step::LocalTrial
     );
-    ["no node runs on this host".to_owned(), own.to_string(), others]
+    let cause = match own {
+        OwnNode::Unknown => "no node runs on this host",
+        _ => "no node runs for your ledger",
+    };
+    [cause.to_owned(), own.to_string(), others]
 }
 
 #[cfg(test)]

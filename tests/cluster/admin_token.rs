@@ -7,7 +7,7 @@ use stegcluster_ops::discovery::SeedServers;
 
 use crate::admin_origin::bearer;
 use crate::machines::on_machines;
-use crate::support::{Cluster, Node};
+use crate::support::{Cluster, Node, TIMEOUT};
 
 /// Requests a backup, and returns the status of the response.
 fn backup_status(node: &Node, headers: &[(&str, &str)]) -> u16 {
@@ -34,11 +34,11 @@ fn each_serve_makes_a_new_token_and_a_running_command_fetches_it() {
     let mut cluster = Cluster::formed(1, &[]);
     let old = bearer(&cluster.nodes[0]);
     let configured = format!("127.0.0.1:{}", cluster.nodes[0].http_port).parse().ok();
-    let seeds = SeedServers { configured, token: None, roots: None, on_token_exposed: |_| () };
-    let servers = seeds.wait_for_cluster().unwrap().admin_servers().unwrap();
+    let seeds = SeedServers::named(configured);
+    let servers = seeds.discover(TIMEOUT).unwrap().admin_servers().unwrap();
     let command = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     command.rotate_key().unwrap();
-    let reader = seeds.wait_for_cluster().unwrap().ledger_servers().unwrap();
+    let reader = seeds.discover(TIMEOUT).unwrap().ledger_servers().unwrap();
     let reader = Client::new(reader, RetryPolicy::default(), StopSignal::new());
 
     cluster.kill(0);

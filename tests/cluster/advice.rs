@@ -79,12 +79,8 @@ fn lost_its_data(lab: &mut Lab<'_>) {
     lab.lose_data("n3");
     let advice = lab.wait("n1", STATUS, "n3 is down");
     if lab.is_packaged() {
-        // A new installation brings back the package's own file, which begins a ledger.
+        // A new installation brings back the package's own file, which must begin no ledger.
         lab.run("n3", &format!("echo {} >{PACKAGE_CONFIG}", shell_word(STOCK_CONFIG)));
-        let on_own_machine = lab.wait("n3", STATUS, "If this machine was a member");
-        assert!(on_own_machine.find("members invite") < on_own_machine.find("systemctl start"));
-        assert!(advice.contains("has no line `init: true`"), "{advice}");
-        lab.run("n3", &format!("sed -i /^init:/d {PACKAGE_CONFIG}"));
     }
     lab.follow("n3", &advice, lab.start_command());
     let log = if lab.is_packaged() { command(&advice, "journalctl") } else { "cat log".to_owned() };

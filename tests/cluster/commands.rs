@@ -11,11 +11,11 @@ use stegcluster_fixtures::skip;
 use crate::machines::{FOUNDERS, Machines, index_of, on_machines, peers_of};
 use crate::netns::address;
 
-const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+pub const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
 const AS_OTHER: &str = "setpriv --reuid 4711 --regid 4711 --clear-groups";
 
 /// Runs `test` on three machines, in whose home directories every user may write.
-fn on_shared_machines(test: impl FnOnce(&mut Machines)) {
+pub fn on_shared_machines(test: impl FnOnce(&mut Machines)) {
     on_machines(FOUNDERS.len(), &["script", "setpriv"], |machines| {
         if !machines.command("n1", &format!("{AS_OTHER} true")).status().unwrap().success() {
             return skip("only the real root can act as other users");
@@ -68,7 +68,10 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             .start_node("n3", &format!("{AS_NOBODY} stegcluster serve --init --data-dir other"));
         machines.wait("n3", "curl -sf localhost:8081/readyz", 0, &[]);
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
-        machines.check("n3", "stegcluster kill-leader", 5, &["different clusters", "--servers"]);
+        // Root has the home directory of the nodes' user, as under `sudo -E`.
+        machines.check("n3", "stegcluster status", 0, &["can lose 1"]);
+        let without_ledger = "HOME=$PWD/root stegcluster status";
+        machines.check("n3", without_ledger, 0, &["can lose 1"]);
         machines.check(
             "n3",
             "stegcluster kill-leader --servers localhost:8081",
@@ -310,19 +313,16 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
         };
         let first = ledger_of(machines, "stegcluster serve --init --data-dir project/data/n1");
         let advice = machines.advice("n1", "stegcluster status", "serve");
-        assert_eq!(ledger_of(machines, &advice), first);
-        machines.check_refused("n1", "stegcluster serve", &advice);
-
-        let unchanged = ["nothing was changed", "project/data/n1. To set it aside"];
-        machines.check("n1", "stegcluster start-over", 1, &unchanged);
         let init = "stegcluster serve --init";
+        let in_editor = "env XDG_DATA_HOME=$PWD/snap XDG_STATE_HOME=$PWD/snap";
+        for line in [&advice, "env -C project stegcluster serve", &format!("{in_editor} {init}")] {
+            assert_eq!(ledger_of(machines, line), first);
+        }
+        machines.check("n1", "stegcluster start-over", 0, &["n1.old-"]);
+
         let second = ledger_of(machines, init);
         assert_ne!(second, first);
-        for line in [init, "env -C project stegcluster serve"] {
-            assert_eq!(ledger_of(machines, line), second);
-        }
-        machines.check_refused("n1", "env XDG_DATA_HOME=$PWD/snap stegcluster serve", "--data-dir");
-
+        assert_eq!(ledger_of(machines, init), second);
         machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
         machines.check("n1", "test -f .local/share/stegcluster/node.old-*/identity.json", 0, &[]);
         machines.check_refused("n1", "stegcluster serve", init);

@@ -31,7 +31,7 @@ fn assert_refuses_to_start(cluster: &mut Cluster) {
         cluster.start(0);
         assert_eq!(cluster.wait_exit(0), Some(8));
         let log = &cluster.nodes[0].log()[logged..];
-        let steps = ["start-over", "serve --init", "backup restore", "--accept-corruption"];
+        let steps = ["start-over", "stegcluster init", "backup restore", "--accept-corruption"];
         for part in steps.into_iter().chain(["corrupt or lost", LOSS_WARNING]) {
             assert!(log.contains(part), "{part}: {log}");
         }
@@ -114,6 +114,7 @@ fn single_node_with_a_flipped_bit_is_restored_as_its_message_says() {
     assert_refuses_to_start(&mut cluster);
 
     assert!(run_on_directory(&cluster, &["start-over"]).0);
+    assert!(run_on_directory(&cluster, &["init"]).0);
     cluster.start(0);
     cluster.wait_healthy();
     expect(&cluster, 0, &["backup", "restore", &backup, "--cluster-secret-file", &secret]);

@@ -125,7 +125,7 @@ fn erasure_waits_for_the_space_that_it_needs() {
     cluster.wait("the node goes on by itself", |cluster| {
         files_with(&cluster.nodes[0].data_dir, NAME).is_empty().then_some(())
     });
-    expect_output(&cluster, &forget, 0, "every member has rewritten its files");
+    expect_output(&cluster, &forget, 0, "No earlier erasure is pending");
 }
 
 /// Writes small records through the other nodes until `done` returns true.

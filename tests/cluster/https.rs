@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir};
+use stegcluster_config::ledger::current::Current;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_fixtures::certs::{TestCa, write_self_signed};
 use stegcluster_platform::auth::RootCerts;
@@ -40,8 +41,8 @@ fn wait_for_output(cluster: &Cluster, args: &[&str], part: &str) -> String {
 fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     let mut cluster = Cluster::configured(1, &[]);
     let ca = TestCa::default();
-    let state = cluster.dir().join("state");
-    cluster.nodes[0].env.push(("XDG_STATE_HOME", state.clone()));
+    let home = cluster.dir().to_owned();
+    cluster.nodes[0].env.push(("HOME", home.clone()));
     let dir = start(&mut cluster, &ca);
     let ca_flag = format!("--ca={}/ca.pem", dir.display());
     wait_for_output(&cluster, &["status", &ca_flag], "healthy:");
@@ -75,8 +76,8 @@ fn certificate_is_checked_and_reloaded_and_the_node_never_falls_back() {
     cluster.wait_for_log(0, "reloaded the certificate");
     assert_eq!(served(), read_certificate(&dir.join("node.pem")).unwrap());
     // Commands trust this one at the peers' addresses while the node is down.
-    let user = UserDirs { state: Some(state.join("stegcluster")), ..UserDirs::default() };
-    assert_eq!(user.remembered()[0].1.certificate, Some(served()));
+    let user = UserDirs { home: Some(home), ..UserDirs::default() };
+    assert_eq!(Current::load(&user, None).ledgers()[0].nodes[0].certificate, Some(served()));
 
     cluster.kill(0);
     let without_tls = cluster.args(0);

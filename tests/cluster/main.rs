@@ -27,6 +27,7 @@ mod cores;
 #[cfg(target_os = "linux")]
 mod corrupt_data;
 #[cfg(target_os = "linux")]
+mod current_ledger;
 mod decoder_processes;
 mod delivery;
 mod deployment;

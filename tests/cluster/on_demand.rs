@@ -14,7 +14,7 @@ const PROCESSES: &str = "for pid in $(pgrep -x stegcluster); do
 /// Leaves the ledger of a stopped single node that has run with `flags`.
 fn leave_ledger(machines: &mut Machines, flags: &str) {
     machines.start_node("n1", &format!("stegcluster serve --init {flags}"));
-    machines.wait("n1", &format!("ls {STATE_DIR}/*.json"), 0, &[]);
+    machines.wait("n1", "stegcluster use", 0, &["Your current ledger is in"]);
     assert!(machines.stop_nodes("n1"));
 }
 
@@ -50,9 +50,11 @@ fn every_ledger_command_works_without_a_node_and_leaves_no_trace_of_one() {
         // Another node has the default ports.
         machines.start_node("n1", "stegcluster serve --local 1 >>log");
         machines.wait_healthy("n1");
-        let settings = format!("cat {NODE_DIR}/settings.json {STATE_DIR}/*.json");
+        let settings = format!(
+            "cat {NODE_DIR}/settings.json; sed 's/\"has_copies\":[a-z]*//' {STATE_DIR}/*.json"
+        );
         let before = machines.check("n1", &settings, 0, &[]);
-        machines.check("n1", MARK, 0, &[]);
+        machines.check("n1", MARK, 0, &["using the ledger in", NODE_DIR]);
         assert!(machines.stop_nodes("n1"));
         for (command, result) in [
             ("trace photo.Ida.jpg", "made for Ida"),
@@ -91,7 +93,7 @@ fn commands_share_the_node_and_serve_waits_for_them() {
         machines.wait_logged(&["this node starts when that command ends"]);
         machines.check("n1", MARK, 0, &[]);
         machines.check("n1", TRACE, 0, &["made for Ida"]);
-        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=typo {TRACE}"), 1, &["another ledger"]);
+        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=typo {TRACE}"), 4, &["has no ledger"]);
         machines.check("n1", "cat gate >copy.jpg", 0, &[]);
         machines.join_background();
         assert_eq!(machines.wait_healthy("n1").own().unwrap().http_port, 8081);
@@ -161,18 +163,12 @@ fn ledger_begins_only_after_a_yes_or_with_init_and_then_grows_to_a_cluster() {
 }
 
 #[test]
-fn no_ledger_begins_beside_a_node_that_the_machine_remembers() {
+fn no_ledger_begins_beside_the_current_one() {
     on_machines(1, &[], |machines| {
         leave_ledger(machines, "--data-dir usb");
-        assert_starts_nothing(machines, MARK, 4, &["serve --data-dir"]);
-        assert_starts_nothing(
-            machines,
-            &format!("{MARK} --init"),
-            4,
-            &["n1 in", "serve --data-dir"],
-        );
-        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=usb {MARK}"), 0, &[]);
-        machines.check("n1", "stegcluster start-over --data-dir usb", 0, &[]);
+        machines.check("n1", &format!("{MARK} --init; test ! -e {NODE_DIR}"), 0, &[]);
+        machines.check("n1", "STEGCLUSTER_DATA_DIR=usb stegcluster records list", 0, &["Ida"]);
+        machines.check("n1", "stegcluster start-over", 0, &["usb.old-"]);
 
         machines.start_node("n1", "stegcluster serve --local 2 --data-dir kept >>log");
         machines.wait_healthy("n1");
@@ -180,23 +176,19 @@ fn no_ledger_begins_beside_a_node_that_the_machine_remembers() {
         for line in [MARK, &format!("{MARK} --init")] {
             assert_starts_nothing(machines, line, 4, &["serve --local 2 --data-dir"]);
         }
-        machines.check("n1", "rm -r kept", 0, &[]);
+        machines.check("n1", "rm -r kept; stegcluster start-over", 0, &[]);
 
         machines.check("n1", &format!("{MARK} --init --force"), 0, &["your new ledger"]);
         machines.check("n1", "stegcluster backup create --out b.jsonl", 0, &[]);
-        let elsewhere = format!("XDG_DATA_HOME=$HOME/other {MARK} --init");
-        assert_starts_nothing(machines, &elsewhere, 4, &[NODE_DIR]);
+        let in_editor = "XDG_DATA_HOME=$HOME/other XDG_STATE_HOME=$HOME/other";
+        let restore = "stegcluster backup restore b.jsonl --init";
+        let line = format!("{in_editor} {restore}; test ! -e other/stegcluster/node");
+        machines.check("n1", &line, 0, &["1 already there"]);
         machines.check("n1", &format!("mv {NODE_DIR} moved"), 0, &[]);
-        for line in [MARK, &format!("{MARK} --init"), "stegcluster backup restore b.jsonl --init"] {
-            assert_starts_nothing(machines, line, 4, &["the data of n1 is gone", "start-over"]);
+        for line in [MARK, &format!("{MARK} --init"), restore] {
+            assert_starts_nothing(machines, line, 4, &["data of n1 is gone", "start-over"]);
         }
-        machines.check("n1", &format!("mv moved {NODE_DIR}"), 0, &[]);
-
-        // The newest copies may be in the ledger that ran last.
-        machines.start_node("n1", "stegcluster serve --init --data-dir second");
-        machines.wait("n1", &format!("grep -l second {STATE_DIR}/*.json"), 0, &[]);
-        assert!(machines.stop_nodes("n1"));
-        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir", NODE_DIR]);
+        machines.check("n1", &format!("stegcluster use moved; {TRACE}"), 0, &["made for Ida"]);
     });
 }
 
@@ -264,7 +256,13 @@ fn node_of_the_package_is_left_to_systemd() {
     on_machines(3, &["unshare"], |machines| {
         let services = Services::install(machines);
         let in_system = |script: &str| services.script("n1", script);
-        machines.check("n1", &in_system("systemctl start stegcluster@n1"), 0, &[]);
+        let init = "sudo -u stegcluster stegcluster init --config /etc/stegcluster/cluster.yaml";
+        machines.check(
+            "n1",
+            &in_system(&format!("{init}; systemctl start stegcluster@n1")),
+            0,
+            &[],
+        );
         machines.wait("n1", &in_system("stegcluster status"), 0, &["healthy"]);
         for (command, verb) in [
             ("stop", "stop"),
@@ -287,6 +285,8 @@ fn node_of_the_package_is_left_to_systemd() {
             &[],
         );
 
+        let experiment = in_system("stegcluster init --data-dir experiment");
+        machines.check("n1", &experiment, 0, &["keep to the ledger of the installed package"]);
         for line in [
             MARK,
             &format!("{MARK} --init"),
@@ -312,113 +312,27 @@ fn one_ledger_begins_and_only_if_there_is_something_to_mark() {
             let line = format!("mkdir -p empty; stegcluster mark {image} --for A --init");
             assert_starts_nothing(machines, &line, 1, &[]);
         }
-        let at_once = "for name in a b c d; do
-            STEGCLUSTER_DATA_DIR=dir-$(echo $name | tr cd ab) stegcluster mark photo.jpg --for $name --init &
-            done; wait; ls -d dir-*";
-        let text = machines.check("n1", at_once, 0, &["no ledger was begun"]);
+        let at_once = "for name in a b c d; do stegcluster mark photo.jpg --for $name --init & done
+                       for job in $(jobs -p); do wait $job; done";
+        let text = machines.check("n1", at_once, 0, &[]);
         assert_eq!(text.matches("your new ledger").count(), 1, "{text}");
-        machines.check("n1", "test $(ls -d dir-* | wc -l) = 1", 0, &[]);
     });
 }
 
 #[test]
-fn among_several_ledgers_a_command_uses_only_the_named_one() {
-    on_machines(1, &[], |machines| {
-        leave_ledger(machines, "--data-dir other");
-        machines.start_node(
-            "n1",
-            "stegcluster serve --init --data-dir $HOME/.local/share/stegcluster/node",
-        );
-        machines.wait("n1", &format!("grep -l {NODE_DIR} {STATE_DIR}/*.json"), 0, &[]);
-        assert!(machines.stop_nodes("n1"));
-
-        start_blocked_mark(machines);
-        machines.start_node("n1", "stegcluster serve --data-dir other");
-        machines.wait_healthy("n1");
-        let mark_in = |dir: &str| format!("STEGCLUSTER_DATA_DIR={dir} {MARK}");
-        machines.check("n1", &mark_in(NODE_DIR), 1, &["another ledger", NODE_DIR]);
-        machines.check("n1", &mark_in("other"), 0, &[]);
-        machines.check("n1", "stegcluster records list --servers 127.0.0.1", 0, &["Ida"]);
-        machines.check("n1", "cat gate >copy.jpg", 0, &[]);
-        machines.join_background();
-        assert!(machines.stop_nodes("n1"));
-
-        // A command's run counts as the last one too.
-        let list_in = |dir: &str| format!("STEGCLUSTER_DATA_DIR={dir} stegcluster records list");
-        machines.check(
-            "n1",
-            &format!("{}; stegcluster records list", list_in(NODE_DIR)),
-            0,
-            &["Tom"],
-        );
-        machines.check("n1", &list_in("other"), 0, &["Ida"]);
-        assert_starts_nothing(machines, TRACE, 4, &["serve --data-dir", NODE_DIR]);
-
-        machines.start_node("n1", "stegcluster serve --local 2 --data-dir kept >>log");
-        machines.wait_healthy("n1");
-        assert!(machines.stop_nodes("n1"));
-        machines.check("n1", &list_in(NODE_DIR), 0, &["Tom"]);
-        for line in [MARK, TRACE] {
-            assert_starts_nothing(machines, line, 4, &["serve --local 2", "STEGCLUSTER_DATA_DIR"]);
-        }
-    });
-}
-
-#[test]
-fn ledger_commands_refuse_while_running_nodes_hide_the_users_ledger() {
-    for serve in ["--local 2 --data-dir kept", "--init --data-dir other"] {
-        on_machines(1, &[], |machines| {
-            machines.check("n1", &format!("{MARK} --init"), 0, &[]);
-            machines.start_node("n1", &format!("stegcluster serve {serve} >>log"));
-            machines.wait_healthy("n1");
-            let forget = "stegcluster records forget --for Ida --yes";
-            for line in [
-                forget,
-                "stegcluster mark photo.jpg --for Tom",
-                "stegcluster trace photo.Tom.jpg",
-                "stegcluster records list",
-                "stegcluster backup create --out ledger.jsonl",
-                "stegcluster backup restore ledger.jsonl",
-                "stegcluster keys rotate",
-            ] {
-                machines.check("n1", line, 1, &["another ledger", NODE_DIR]);
-                machines.check("n1", &format!("{line} --servers 127.0.0.1"), 0, &[]);
-            }
-
-            assert!(machines.stop_nodes("n1"));
-            machines.start_node("n1", &format!("stegcluster serve --data-dir {NODE_DIR}"));
-            machines.wait_healthy("n1");
-            machines.check("n1", forget, 0, &["recipients 1"]);
-        });
-    }
-}
-
-#[test]
-fn ledger_in_a_subdirectory_does_not_pass_for_the_named_one() {
-    on_machines(1, &[], |machines| {
-        leave_ledger(machines, "--data-dir outer");
-        machines.start_node("n1", "stegcluster serve --init --data-dir outer/n1");
-        machines.wait_healthy("n1");
-        let forget = "STEGCLUSTER_DATA_DIR=outer stegcluster records forget --for Ida --yes";
-        machines.check("n1", forget, 1, &["another ledger"]);
-    });
-}
-
-#[test]
-fn ledger_of_a_stopped_member_is_not_hidden_either() {
-    on_machines(3, &[], |machines| {
-        for machine in FOUNDERS {
-            machines.start_listed_node(machine);
-        }
-        machines.wait_formed();
-        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
-        machines.start_node("n1", "stegcluster serve --local 1 --data-dir kept >>log");
-        machines.wait_healthy("n1");
-        let forget = "stegcluster records forget --for Ida --yes";
-        machines.check("n1", forget, 1, &["another ledger", NODE_DIR]);
-        machines.check("n1", &format!("STEGCLUSTER_DATA_DIR=kept {forget}"), 0, &[]);
-        machines.check("n1", &format!("stegcluster start-over --data-dir {NODE_DIR}"), 0, &[]);
-        machines.check("n1", "stegcluster records list", 0, &[]);
+fn pending_erasure_reaches_the_disk_before_the_node_stops() {
+    on_machines(2, &[], |machines| {
+        let backups = "stegcluster mark photo.jpg --for Quillfeather --init
+                       stegcluster backup create --out ../n2/before.jsonl
+                       stegcluster records forget --for Quillfeather --yes
+                       stegcluster backup create --out ../n2/after.jsonl";
+        machines.check("n1", backups, 0, &[]);
+        let has_name = format!("grep -rqa Quillfeather {NODE_DIR}");
+        let restore = "stegcluster backup restore --init";
+        machines.check("n2", &format!("{restore} before.jsonl; {has_name}"), 0, &[]);
+        // Unlike `records forget`, a restore does not wait for the files to be rewritten.
+        machines.check("n2", &format!("{restore} after.jsonl"), 0, &[]);
+        machines.check("n2", &has_name, 1, &[]);
     });
 }
 

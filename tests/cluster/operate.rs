@@ -86,7 +86,12 @@ fn backup_is_restored_in_a_new_cluster_and_a_name_is_erased() {
 
         stop_cluster(machines);
         for machine in FOUNDERS {
-            machines.check(machine, "rm -r .local/share/stegcluster", 0, &[]);
+            machines.check(
+                machine,
+                "rm -r .local/share/stegcluster; stegcluster start-over",
+                0,
+                &[],
+            );
         }
         form_cluster(machines);
         machines.check("n1", "stegcluster trace leak.anna.jpg", 3, &[]);
@@ -161,7 +166,7 @@ fn embed_until(stop: &StopSignal) -> Vec<RecordId> {
 #[allow(clippy::print_stderr, reason = "`make release` shows these lines")]
 fn replace_binaries(machines: &mut Machines, binary: &str) -> Vec<(&'static str, String)> {
     let [script, wait] = scripts("Upgrade");
-    let (install, mut serve) = split_last_line(&script);
+    let (install, serve) = split_last_line(&script);
     let version = machines.check("n1", &format!("'{binary}' --version"), 0, &[]);
     let version = version.split_whitespace().nth(1).unwrap();
     let mut copies = Vec::new();
@@ -169,10 +174,6 @@ fn replace_binaries(machines: &mut Machines, binary: &str) -> Vec<(&'static str,
         fs::copy(binary, machines.home(machine).join("stegcluster")).unwrap();
         let lock = "cat .local/share/stegcluster/node/LOCK";
         let old = machines.check(machine, lock, 0, &[]);
-        if !machines.check(machine, "./stegcluster serve --help", 0, &[]).contains("--restart") {
-            assert!(machines.stop_nodes(machine), "{}", machines.logs());
-            serve = serve.trim_end_matches(" --restart");
-        }
         machines.check(machine, &format!("sudo() {{ \"$@\"; }}\n{install}"), 0, &[]);
         machines.start_node(machine, serve);
         machines.wait(machine, &format!("test \"$({lock})\" != {old}"), 0, &[]);
@@ -208,7 +209,13 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
         mark_and_leak(machines, "n1", "before");
         let mut copies = vec![("n1", "before".to_owned())];
 
-        machines.check("n1", &format!("'{new}' mark photo.jpg --for mixed"), 0, &[]);
+        machines.check("n1", &format!("'{new}' status"), 0, &["healthy: "]);
+        machines.check(
+            "n1",
+            &format!("'{new}' mark photo.jpg --for mixed"),
+            1,
+            &["serve --restart"],
+        );
 
         machines.start_background(
             "n4",

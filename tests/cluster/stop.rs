@@ -26,7 +26,7 @@ fn stop_ends_the_node_with_its_supervisor_even_if_both_are_frozen() {
             assert_stops_all(machines, "stegcluster stop");
             assert!(machines.stop_nodes("n1"), "{flags}: {}", machines.logs());
         }
-        machines.start_node("n1", "stegcluster serve --supervise");
+        machines.start_node("n1", &format!("stegcluster serve --supervise --data-dir {NODE_DIR}"));
         let node = node_pid(machines);
         let freeze = format!("kill -STOP {node} $(cut -d ' ' -f 4 /proc/{node}/stat)");
         assert_stops_all(machines, &format!("{freeze}; stegcluster stop"));
@@ -53,7 +53,8 @@ fn stop_spares_other_nodes_and_the_last_copy_of_a_ledger() {
             machines.start_node("n1", &format!("stegcluster serve {flags}"));
             machines.wait("n1", &format!("curl -sf 127.0.0.1:{port}/readyz"), 0, &[]);
         }
-        machines.check("n1", "stegcluster stop", 1, &["several nodes run", "stop --data-dir"]);
+        let without_current = "HOME=$PWD/elsewhere stegcluster stop";
+        machines.check("n1", without_current, 1, &["several nodes run", "stop --data-dir"]);
         machines.check("n1", "stegcluster stop --data-dir typo", 1, &["check --data-dir"]);
         // Its lock names a process that this command must not take for the node.
         let in_container = "unshare --net stegcluster stop --data-dir a";

@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use itertools::Itertools as _;
 use serde_json::json;
@@ -13,13 +14,14 @@ use stegcluster_config::datadir::{
     self, BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDir, IDENTITY_FILE, Identity, SECRET_FILE,
     SETTINGS_COPY_FILE, SETTINGS_FILE,
 };
+use stegcluster_config::ledger::LedgerNode;
+use stegcluster_config::ledger::current::{Current, Occasion};
 use stegcluster_config::resolve::{Layers, resolve};
 use stegcluster_config::saved::{SavedMember, SavedSettings};
 use stegcluster_config::stored::inspect;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Layer, ServeConfig, Start};
 use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
-use stegcluster_platform::local_node::{LocalNode, RememberedMembership};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -50,7 +52,7 @@ const STARTS: [&str; 16] = [
 type CreateState = fn(&Home);
 
 /// The states of a data directory, each with the function that creates it.
-const STATES: [(&str, CreateState); 16] = [
+const STATES: [(&str, CreateState); 19] = [
     ("no node has run", |_| {}),
     ("only a copy of the secret", |home| {
         let dir = home.resolve("init=true").unwrap().data_dir;
@@ -69,6 +71,13 @@ const STATES: [(&str, CreateState); 16] = [
         }
     }),
     ("a member whose data was deleted", |home| fs::remove_dir_all(home.run("LAPTOPS")).unwrap()),
+    ("the current ledger is elsewhere", |home| drop(home.run_elsewhere())),
+    ("the same, and its data is gone", |home| fs::remove_dir_all(home.run_elsewhere()).unwrap()),
+    ("the current ledger's directory has another one", |home| {
+        let dir = DataDir::open_corrupt(&home.run("init=true")).unwrap();
+        let cluster_uuid = Some(ClusterUuid(Uuid::from_u128(8 << 100)));
+        dir.save_identity(&Identity { cluster_uuid, ..dir.identity() }).unwrap();
+    }),
     ("a link to data that is gone", |home| {
         let dir = home.run("LAPTOPS");
         fs::remove_dir_all(&dir).unwrap();
@@ -111,7 +120,7 @@ fn invited(cluster: ClusterUuid) -> String {
 
 /// A home directory.
 struct Home {
-    dir: TempDir,
+    dir: Rc<TempDir>,
     /// A setting that every start has.
     data_dir: &'static str,
 }
@@ -119,6 +128,11 @@ struct Home {
 impl Home {
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().canonicalize().unwrap().join(name)
+    }
+
+    fn user(&self) -> UserDirs {
+        let [nodes, state] = ["stegcluster", "state"].map(|name| Some(self.path(name)));
+        UserDirs { nodes, state, ..UserDirs::default() }
     }
 
     /// Decides a start with `settings`, which are `KEY=VALUE` with spaces between.
@@ -132,9 +146,7 @@ impl Home {
         for setting in settings.split_whitespace() {
             flags.assignment(&setting.replace("~/", self.path("").to_str().unwrap())).unwrap();
         }
-        let [nodes, state] = ["stegcluster", "state"].map(|name| Some(self.path(name)));
-        let user_dirs = UserDirs { nodes, state, ..UserDirs::default() };
-        let layers = Layers { flags, user_dirs, ..Layers::default() };
+        let layers = Layers { flags, user_dirs: self.user(), ..Layers::default() };
         let resolved = resolve(&layers).map_err(|error| error.to_string())?;
         resolved.check_start().map_err(|error| error.to_string())?;
         let config = resolved.config;
@@ -161,15 +173,15 @@ impl Home {
         fs::write(config.data_dir.join(DURABLE_SEQ_FILE), "").unwrap();
         save_member(&dir, &config);
 
-        let node = LocalNode {
-            peers: config.contacts().map(|contact| contact.http_addr).collect(),
-            membership: Some(RememberedMembership { id: config.id.clone(), cluster: CLUSTER }),
-            data_dir: config.data_dir.clone(),
-            ..LocalNode::default()
-        };
-        fs::create_dir_all(self.path("state")).unwrap();
-        fs::write(self.path("state").join(config.id.as_str()), json!(node).to_string()).unwrap();
+        let ledger = LedgerNode::in_dir(&config.data_dir).into();
+        Current::update(&self.user(), |it| it.with_running(&ledger, Occasion::Start)).unwrap();
         config.data_dir
+    }
+
+    /// Like [`Self::run`], for a single node in a directory that no start names.
+    fn run_elsewhere(&self) -> PathBuf {
+        let home = Self { dir: Rc::clone(&self.dir), data_dir: "data_dir=~/work" };
+        home.run("init=true")
     }
 
     /// Says in one line what a start with `settings` does.
@@ -200,7 +212,7 @@ impl Home {
 fn transcript(data_dir: &'static str) -> String {
     let mut text = String::new();
     for (state, create) in STATES {
-        let home = Home { dir: TempDir::new().unwrap(), data_dir };
+        let home = Home { dir: TempDir::new().unwrap().into(), data_dir };
         create(&home);
         writeln!(text, "== {state}").unwrap();
         let decisions = STARTS.map(|start| (home.decision(start), start));

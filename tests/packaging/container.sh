@@ -72,7 +72,7 @@ step "1/7 Build the image, and run it alone"
     case $1 in
       # podman's default format, OCI, has no HEALTHCHECK.
       build) podman build --quiet --format docker "${@:2}" ;;
-      run) podman run --detach "${@:2}" ;;
+      run) if [ "$2" = --rm ]; then podman "$@"; else podman run --detach "${@:2}"; fi ;;
       *) podman "$@" ;;
     esac
   }

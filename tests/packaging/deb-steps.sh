@@ -75,6 +75,7 @@ for file in bash-completion/completions/stegcluster zsh/vendor-completions/_steg
   [ -s /usr/share/$file ] || fail "/usr/share/$file is missing"
 done
 expect "warnings about the unit" "$(systemd-analyze --man=no verify stegcluster@n1.service 2>&1)" ""
+runuser -u stegcluster -- stegcluster init --config $config --id n1
 systemctl enable --now stegcluster@n1
 await "n1 serves" stegcluster healthcheck
 expect "the owner of the data" "$(stat -c %U /var/lib/stegcluster/n1)" stegcluster
@@ -117,7 +118,7 @@ trace_copy press
 package --purge stegcluster
 rm -r /var/lib/stegcluster
 
-step "5/9 Upgrade a single node with an unedited configuration, delete init, and lose the data"
+step "5/9 Upgrade a single node with an unedited configuration, and lose the data"
 package --install old.deb
 systemctl enable --now stegcluster@n1
 await "n1 serves" stegcluster healthcheck
@@ -125,10 +126,6 @@ mark_copy single
 package --install new.deb
 await "n1 serves" stegcluster healthcheck
 runs_installed_binary n1 || fail "n1 still runs the old binary"
-trace_copy single
-sed -i '/^init:/d' $config
-systemctl restart stegcluster@n1
-await "n1 serves" stegcluster healthcheck
 trace_copy single
 systemctl stop stegcluster@n1
 rm -r /var/lib/stegcluster/n1

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
-use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Servers, StopSignal};
+use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, Servers, StopSignal};
 use stegcluster_platform::local_node;
 
 use crate::exit;
@@ -49,8 +49,8 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
     } else {
         let nodes = local_node::running();
         let servers = seeds.for_nodes(&nodes.iter().max_set_by_key(|node| node.is_trusted));
-        // Other clients need the node's port, so its Unix socket must not answer for it.
-        servers.context("no node runs on this host")?.told_by(Provenance::Hearsay).with_token(None)
+        let servers = servers.context("no node runs on this host")?.with_token(None);
+        servers.with_list(servers.iter().map(by_port)).unwrap_or(servers)
     };
     let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     for server in client.servers().iter() {
@@ -58,4 +58,10 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
         output::print(&format!("{server} is ready\n"));
     }
     Ok(())
+}
+
+/// Returns `server` as other clients reach it, so that its Unix socket does not answer for its port.
+/// An own node that has lost its address stays out of reach.
+fn by_port(server: &Server) -> Server {
+    if server.is_trusted() { server.clone().told_by(Provenance::Hearsay) } else { server.clone() }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use serde::Serialize;
 use stegcluster_api::advice::{Runner, Step};
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::ledger::choice::Purpose;
 use stegcluster_ops::members::{ChangeError, MemberChange, NewNode, Progress};
 use stegcluster_platform::clock;
 
@@ -133,8 +134,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// Changes the members.
 pub fn run(args: MembersArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
-    let cluster = args.servers.cluster()?;
+    let cluster = args.servers.cluster(Purpose::Ledger)?;
     cluster.status()?;
+    crate::choice::name_ledger(&cluster);
     let client = connect(cluster.admin_servers()?, REQUEST_TIMEOUT);
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);

@@ -13,16 +13,18 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_config::datadir::default_copy_path;
+use stegcluster_config::ledger::choice::{Choice, Reason};
+use stegcluster_config::ledger::current::Current;
+use stegcluster_config::ledger::{KnownLedger, LedgerNode};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{UserNodes, resolve};
 use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_corruption};
 
 use super::start_over::package_advice;
+use crate::choice::{for_change, situation};
 use crate::exit;
 use crate::files::EscapedPath as _;
-use crate::flags::environment;
 use crate::flags::servers::{AuthArgs, ServersArgs};
 use crate::output::{self, term};
 use crate::process;
@@ -45,7 +47,7 @@ use crate::process;
   stegcluster recover --majority-is-lost
   stegcluster recover --data-dir data/n1 --accept-corruption")]
 pub struct RecoverArgs {
-    /// The surviving node's data directory [default: the one that `serve` uses without flags]
+    /// The surviving node's data directory [default: that of your current ledger]
     ///
     /// If several nodes survive, run `recover --dry-run` on each. It shows the last entry of the
     /// node's Raft log. Choose the node with the highest term, and among those the highest entry
@@ -109,33 +111,41 @@ const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs,
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    let dir = data_dir(args)?;
-    let report = recover(args, &dir)?;
+    let node = surviving_node(args)?;
+    let report = recover(args, &node.dir)?;
+    if report.recovered {
+        follow_new_id(&node);
+    }
     output::emit_json(args.json, &report)?;
     Ok(exit::OK)
 }
 
-/// Returns the data directory that a flag or the environment names, or else that of the user's only
-/// node.
-fn data_dir(args: &RecoverArgs) -> anyhow::Result<PathBuf> {
-    if let Some(dir) = &args.data_dir {
-        return Ok(dir.clone());
-    }
-    if let Some(dir) = resolve::configured_data_dir(environment::variables())? {
-        return Ok(dir);
-    }
-    match &UserNodes::find(UserDirs::of_this_process()).members()[..] {
-        [only] => Ok(only.dir.clone()),
-        [] => {
-            let advice = package_advice(|node| Step::Recover(node, args.mode_flag()));
-            let advice = advice.unwrap_or_else(|| "Name its data directory with --data-dir".into());
-            bail!("nothing was changed: this user has no node in the default place. {advice}")
-        }
-        several => {
-            let dirs = several.iter().map(|member| member.dir.escaped()).join(", ");
+/// Returns the only node of the chosen ledger.
+fn surviving_node(args: &RecoverArgs) -> anyhow::Result<LedgerNode> {
+    let Choice { reason, ledger, .. } = for_change(&situation(args.data_dir.as_deref())?)?;
+    match (reason, &ledger.nodes[..]) {
+        (Reason::NamedDir | Reason::Current, [only]) => Ok(only.clone()),
+        (Reason::NamedDir | Reason::Current, several) => {
+            let dirs = several.iter().map(|node| node.dir.escaped()).join(", ");
             bail!("this machine has several nodes; name one with --data-dir: {dirs}")
         }
+        _ => {
+            let advice = package_advice(|node| Step::Recover(node, args.mode_flag()));
+            let advice = advice.unwrap_or_else(|| "Name its data directory with --data-dir".into());
+            bail!("nothing was changed: this user has no current ledger. {advice}")
+        }
     }
+}
+
+/// Makes the current ledger that of the new cluster, if `node` was one of its nodes.
+fn follow_new_id(node: &LedgerNode) {
+    let recovered = KnownLedger::from(LedgerNode::in_dir(&node.dir));
+    let follow = |current: Current| {
+        let was_current = current.ledgers().iter().any(|old| old.shares_dir_with(&recovered));
+        if was_current { Current::One(recovered) } else { current }
+    };
+    // After an error, the next command says that the directory has another ledger, and names `use`.
+    let _ = Current::update(&UserDirs::of_this_process(), follow);
 }
 
 impl RecoverArgs {

@@ -8,36 +8,38 @@ use anyhow::{Context as _, bail};
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::advice::{NodeRef, Runner, Step};
+use stegcluster_config::Package;
 use stegcluster_config::datadir::{self, DataDir};
-use stegcluster_config::stored::inspect;
+use stegcluster_config::ledger::WayBack;
+use stegcluster_config::ledger::choice::Reason;
+use stegcluster_config::ledger::current::Current;
+use stegcluster_config::stored::{default_nodes, inspect};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Package, UserNodes, WayBack, resolve};
-use stegcluster_platform::local_node::LocalNode;
 
+use crate::choice::{for_change, situation};
 use crate::exit;
 use crate::files::EscapedPath as _;
-use crate::flags::environment;
 use crate::{output, process};
 
 /// Move a node's data away, to begin or join another cluster
 ///
-/// Stop your nodes first. This command renames their data directories, and deletes no data.
-/// Commands on this machine then no longer look for the old cluster. The old cluster keeps the node
-/// as a member, until you run `members remove` there.
+/// Stop your nodes first. This command renames the data directories of your current ledger, and
+/// deletes no data. If a default data directory has another ledger, that one becomes current. The old
+/// cluster keeps the node as a member, until you run `members remove` there.
 ///
 /// The old data contains the ledger, which records who got each marked copy. A new cluster cannot
 /// trace the images that you marked before, so keep the renamed directories as long as you may need
 /// to trace those images.
 ///
-/// If a node's data is gone, name its directory with --data-dir. The machine then forgets it, and
-/// may begin a new ledger. If there is nothing to move or to forget, the command fails. If the node was installed from the package and
-/// runs as a system service, the command prints the steps that you need instead.
+/// If the data of your current ledger is gone, the machine forgets it, and may then begin a new
+/// ledger. If there is nothing to move or to forget, the command fails. If the node was installed
+/// from the package and runs as a system service, the command prints the steps that you need instead.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over
   stegcluster start-over --data-dir data/n1")]
 pub struct StartOverArgs {
-    /// The data directory of one node [default: all in ~/.local/share/stegcluster]
+    /// The data directory of one node [default: those of your current ledger]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Print JSON instead of text
@@ -73,34 +75,26 @@ fn advice_for(package: &Package, step: impl Fn(NodeRef) -> Step) -> String {
 pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    let named = match &args.data_dir {
-        Some(dir) => Some(dir.clone()),
-        None => resolve::configured_data_dir(environment::variables())?,
-    };
+    let situation = situation(args.data_dir.as_deref())?;
+    let choice = for_change(&situation)?;
     let user = UserDirs::of_this_process();
-    let is_covered = |node: &LocalNode| named.as_ref().is_none_or(|dir| node.is_in(dir));
-    let remembered = user.remembered().into_iter().map(|(_, node)| node).filter(is_covered);
-    let remembered = remembered.map(|node| node.data_dir).unique().collect_vec();
-    let dirs = match &named {
-        Some(dir) => vec![dir.clone()],
-        None => UserNodes::find(user.clone()).defaults.into_iter().map(|it| it.dir).collect(),
+    let nodes = match choice.reason {
+        Reason::NamedDir | Reason::Current => choice.ledger.nodes.clone(),
+        // A node whose cluster never formed has no ledger.
+        _ => default_nodes(&user).iter().filter(|it| !it.has_member()).map(Into::into).collect(),
     };
-    for dir in dirs.iter().chain(&remembered) {
+    let dirs = nodes.iter().map(|node| node.dir.clone()).collect_vec();
+    for dir in &dirs {
         if let Some(pid) = DataDir::lock_holder(dir) {
             bail!("{} is in use by process {pid}; stop that node first", dir.escaped());
         }
     }
-    if !has_data(&dirs)? {
-        // A node whose data is gone can still be forgotten.
-        if let Some(dir) = remembered.iter().find(|dir| inspect(dir).has_member()) {
-            let step = Step::SetAside(NodeRef::in_dir(dir));
-            bail!(
-                "nothing was changed: your node's data is in {}. To set it aside, {step}",
-                dir.escaped()
-            );
-        } else if remembered.is_empty() {
-            bail!("nothing was changed: {}", no_node_advice(named.as_deref(), &user));
-        }
+    let real_dirs = nodes.into_iter().map(|node| node.real_dir).collect_vec();
+    // A ledger whose data is gone can still be forgotten.
+    let is_known = situation.current.clone().without(&real_dirs) != situation.current;
+    if !has_data(&dirs)? && !is_known {
+        let named = (choice.reason == Reason::NamedDir).then(|| choice.ledger.dir());
+        bail!("nothing was changed: {}", no_node_advice(named, &user));
     }
 
     let mut old_data_dirs = Vec::new();
@@ -118,14 +112,13 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
             old_data_dirs.push(old.to_string_lossy().into_owned());
         }
     }
-    stegcluster_config::remembered::forget(|node| remembered.contains(&node.data_dir))
-        .context("cannot forget the old cluster")?;
-    for dir in remembered.iter().filter(|dir| inspect(dir).has_member()) {
-        output::print(&format!(
-            "The ledger in {} stays as it is. To set it aside too, name it with --data-dir.\n",
-            dir.escaped()
-        ));
-    }
+    let current = if is_known {
+        let forget = |current: Current| current.without(&real_dirs);
+        Current::update(&user, forget).context("cannot forget the old cluster")?;
+        Current::load(&user, None)
+    } else {
+        situation.current
+    };
     // Look at the package's nodes and the user's nodes as they are now, after the renaming.
     let has_member =
         |node: &NodeRef| node.dir.as_ref().is_some_and(|dir| inspect(dir).has_member());
@@ -134,7 +127,9 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     {
         let advice = advice_for(&package, Step::SetAside);
         output::print(&format!("The package's data stays as it is. {advice}.\n"));
-    } else if UserNodes::find(user).members().is_empty() {
+    } else if let Current::One(ledger) = &current {
+        output::print(&format!("Your current ledger is in {}.\n", ledger.dir().escaped()));
+    } else if current == Current::None {
         output::print("This machine can now begin a new ledger, or join a cluster.\n");
     } else {
         output::print("This machine still has other nodes.\n");

@@ -7,6 +7,7 @@ use serde::Serialize;
 use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::ledger::choice::Purpose;
 
 use crate::exit;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -42,7 +43,9 @@ struct TransferOutput<'a> {
 
 /// Requests the transfer and reports the result.
 pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
-    let client = connect(args.servers.cluster()?.admin_servers()?, Duration::from_secs(10));
+    let cluster = args.servers.cluster(Purpose::Failover)?;
+    crate::choice::name_target(&cluster, args.json);
+    let client = connect(cluster.admin_servers()?, Duration::from_secs(10));
     require_quorum(&client)?;
     let request = TransferRequest { to: args.to };
     let response = client.transfer(&request)?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_config::ledger::choice::Purpose;
 use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun,
 };
@@ -159,7 +160,8 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     let target = match args.target.local {
         Some(nodes) => args.target.start_local(nodes, interrupt)?,
         None => {
-            let cluster = args.target.servers.cluster()?;
+            let cluster = args.target.servers.cluster(Purpose::Failover)?;
+            crate::choice::name_target(&cluster, args.json);
             cluster.status()?;
             if !args.target.servers.names_servers() {
                 cluster.require_all_members()?;

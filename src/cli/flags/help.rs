@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
         ],
     ),
     ("Image", &["embed", "extract", "reader", "capacity", "mark", "trace"]),
-    ("Ledger", &["records", "keys", "backup"]),
+    ("Ledger", &["init", "use", "records", "keys", "backup"]),
 ];
 
 /// Replaces the list of subcommands in the help of `root`. Clap itself has only one heading for

@@ -9,8 +9,10 @@ use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::advice::PACKAGE_CONFIG;
 use stegcluster_config::Layer;
+use stegcluster_config::ledger::ServerSource;
+use stegcluster_config::ledger::choice::Purpose;
 use stegcluster_config::nodes::client_addresses;
-use stegcluster_config::resolve::CONFIG_VARIABLE;
+use stegcluster_config::resolve::{self, CONFIG_VARIABLE};
 use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, TestRun,
     Token, WORK_TIMEOUT,
@@ -22,6 +24,7 @@ use stegcluster_platform::auth::RootCerts;
 use zeroize::Zeroizing;
 
 use crate::files::{EscapedPath as _, first_line};
+use crate::flags::environment;
 use crate::flags::help::CONNECTION;
 use crate::on_demand::{self, InitArgs, NewLedger};
 use crate::{interrupt, output};
@@ -41,7 +44,7 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCAL_NODES: &str = "Local node options";
 
 /// Which servers to use, and how to authenticate.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct ServersArgs {
     /// Trusted nodes to connect to, separated by commas
     ///
@@ -49,12 +52,12 @@ pub struct ServersArgs {
     /// command asks it for the other members. Name only nodes that you trust, because the command
     /// may send them your files, passphrases and token.
     ///
-    /// Without this flag, the command uses the first of these that exists: the nodes in --config,
-    /// in STEGCLUSTER_SERVERS, in the file that STEGCLUSTER_CONFIG names, or in
-    /// /etc/stegcluster/cluster.yaml. Otherwise it uses the node on this machine.
+    /// Without this flag, the command uses the nodes in --config, in STEGCLUSTER_SERVERS, or in the
+    /// file that STEGCLUSTER_CONFIG names. Otherwise it uses a ledger on this machine, as
+    /// `stegcluster use --help` explains.
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
     servers: Option<Servers>,
-    /// A cluster.yaml, which lists the nodes and may name their CA
+    /// A cluster.yaml, which may list the nodes, and name their CA and data directory
     #[arg(long, value_name = "FILE", help_heading = CONNECTION, hide_short_help = true)]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -107,7 +110,12 @@ impl AuthArgs {
             Some(token) => Some(token.clone()),
             None => token_from_variables()?,
         };
-        Ok(SeedServers { configured, token, roots, on_token_exposed: note_exposure })
+        Ok(SeedServers {
+            token,
+            roots,
+            on_token_exposed: note_exposure,
+            ..SeedServers::named(configured)
+        })
     }
 }
 
@@ -145,32 +153,19 @@ fn servers_from_variable() -> anyhow::Result<Option<Servers>> {
     }
 }
 
-/// Returns the path of the config file: `flag`, or else the default one, if there is one.
-///
-/// `./cluster.yaml` is deliberately ignored, because an attacker could plant one to capture tokens,
-/// secrets and passphrases.
-pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
-    match (flag, std::env::var_os(CONFIG_VARIABLE)) {
-        (Some(flag), _) => Some(flag.to_owned()),
-        (None, Some(path)) if !path.is_empty() => Some(path.into()),
-        (None, _) if File::open(PACKAGE_CONFIG).is_ok() => Some(PACKAGE_CONFIG.into()),
-        (None, _) => None,
-    }
+/// Returns the nodes that the configuration in `layer` lists, if it lists any.
+fn listed(layer: &Layer) -> anyhow::Result<Option<Servers>> {
+    let list = client_addresses(layer.text("nodes").unwrap_or_default()).join(",");
+    if list.is_empty() { Ok(None) } else { Ok(Some(list.parse().context("the list `nodes`")?)) }
 }
 
-/// Returns `named`, or else the nodes that the config `file` lists, or else those of the variable.
-/// They trust the certificates of that file.
-fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
-    let layer = Layer::from_file(file)?;
-    let list = client_addresses(layer.text("nodes").unwrap_or_default()).join(",");
-    let servers = match (named, list) {
-        (Some(named), _) => named,
-        (None, list) if list.is_empty() => match servers_from_variable()? {
-            Some(servers) => servers,
-            None => return Ok(None),
-        },
-        (None, list) => list.parse().with_context(|| format!("{}: nodes", file.escaped()))?,
-    };
+/// Returns the nodes that the package's configuration lists, with the certificates of that file.
+fn listed_by_package() -> anyhow::Result<Option<Servers>> {
+    if File::open(PACKAGE_CONFIG).is_err() {
+        return Ok(None);
+    }
+    let layer = Layer::from_file(Path::new(PACKAGE_CONFIG))?;
+    let Some(servers) = listed(&layer).context(PACKAGE_CONFIG)? else { return Ok(None) };
     Ok(Some(servers.with_roots(layer.root_certs()?)))
 }
 
@@ -191,24 +186,41 @@ impl ServersArgs {
     }
 
     /// Returns the seeds from the flags, the environment or the config file.
+    ///
+    /// `./cluster.yaml` is deliberately ignored, because an attacker could plant one to capture
+    /// tokens, secrets and passphrases.
     pub fn seeds(&self) -> anyhow::Result<SeedServers> {
         let named = self.named()?;
-        // A default file may describe another cluster than the one that the user has named.
-        let file =
-            if named.is_some() { self.config.clone() } else { config_file(self.config.as_deref()) };
-        self.auth.seeds(match file {
-            Some(file) => configured(&file, named)?,
-            None => named,
-        })
+        let mut variables = environment::variables();
+        // The variable's file may describe another cluster than the one that the user has named.
+        variables.retain(|(name, _)| named.is_none() || name != CONFIG_VARIABLE);
+        let layers = resolve::read_layers(Layer::default(), self.config.as_deref(), variables)?;
+        let named = match named {
+            Some(named) => Some(named),
+            None => listed(&layers.file)?.map_or_else(servers_from_variable, |it| Ok(Some(it)))?,
+        };
+        let (configured, source) = match named {
+            Some(named) => {
+                let source = if self.servers.is_some() {
+                    ServerSource::Flag
+                } else {
+                    ServerSource::Settings
+                };
+                (Some(named.with_roots(layers.file.root_certs()?)), Some(source))
+            }
+            None => (listed_by_package()?, None),
+        };
+        Ok(SeedServers { source, layers, ..self.auth.seeds(configured)? })
     }
 
-    /// Discovers the cluster. Waits briefly for a node that is starting.
-    pub fn cluster(&self) -> anyhow::Result<Cluster> {
-        Ok(self.seeds()?.wait_for_cluster()?)
+    /// Finds the running cluster for a command with this `purpose`. Waits briefly for a node that is
+    /// starting.
+    pub fn cluster(&self, purpose: Purpose) -> anyhow::Result<Cluster> {
+        let seeds = self.seeds()?;
+        Ok(seeds.wait_for(purpose, seeds.choose(purpose)?)?)
     }
 
-    /// Like [`Self::cluster`], but prefers the machine's real ledger to a temporary cluster. Runs
-    /// the user's single node if it is stopped.
+    /// Returns the cluster with the user's ledger. Runs the user's single node if it is stopped.
     pub fn ledger_cluster(&self) -> anyhow::Result<Cluster> {
         on_demand::ledger_cluster(&self.seeds()?, self.config.as_deref(), NewLedger::Never)
     }

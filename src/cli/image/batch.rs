@@ -334,6 +334,7 @@ fn affects_all_jobs(error: &anyhow::Error) -> bool {
         ClientError::Rejected { code: Some(Code::Unauthorized | Code::Forbidden), .. } => true,
         ClientError::NoQuorum { .. } | ClientError::Stopped => true,
         ClientError::NotSent { .. } | ClientError::Untrusted { .. } => true,
+        ClientError::OtherCluster { .. } => true,
         ClientError::NoResponse { cause: TransportError::Silent(_), .. } => true,
         other => other.suggests_no_quorum(),
     })

@@ -57,7 +57,8 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
-    let client = connect(servers.ledger_cluster()?.private_admin_servers()?, timeout);
+    let cluster = servers.ledger_cluster()?;
+    let client = connect(cluster.private_admin_servers()?, timeout);
     require_quorum(&client)?;
     let request = ForgetRequest { recipient: args.recipient, exact: false, preview: false };
     let response = client.with_attempt_timeout(timeout).forget(&request);
@@ -73,8 +74,8 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
             choices.format("")
         );
     }
-    if !args.json {
-        output::print(&render(&response));
+    if !args.json || is_without_match(&response) {
+        output::print(&render(&response, &cluster.ledger_name()));
     }
     let erased = response.erased.as_ref().unwrap_or(&request.recipient);
     let paths = match OriginalList::of_this_user() {
@@ -117,17 +118,22 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     Ok(if response.complete && paths.is_ok() { exit::OK } else { exit::FAILED })
 }
 
-fn render(response: &ForgetResponse) -> String {
-    let mut text = match (response.recipients, response.titles) {
-        (0, 0) => {
-            "no record has this name: it was erased before, or is spelled differently\n".into()
-        }
-        (recipients, titles) => {
-            let address = response.erased.as_ref().and_then(Recipient::address);
-            let with = address.map(|it| format!(" and the address {it}")).unwrap_or_default();
-            format!("erased the name{with}: recipients {recipients}, titles {titles}\n")
-        }
-    };
+fn is_without_match(response: &ForgetResponse) -> bool {
+    response.recipients == 0 && response.titles == 0
+}
+
+fn render(response: &ForgetResponse, ledger: &str) -> String {
+    let ForgetResponse { recipients, titles, .. } = response;
+    if is_without_match(response) {
+        let earlier = if response.complete { ". No earlier erasure is pending" } else { "" };
+        return format!(
+            "nothing was erased: no record has this name in {ledger}. It was erased before, or is \
+             spelled differently{earlier}\n"
+        );
+    }
+    let address = response.erased.as_ref().and_then(Recipient::address);
+    let with = address.map(|it| format!(" and the address {it}")).unwrap_or_default();
+    let mut text = format!("erased the name{with}: recipients {recipients}, titles {titles}\n");
     if response.complete {
         text +=
             "every member has rewritten its files; replace earlier backups, which keep the name\n";

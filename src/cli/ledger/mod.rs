@@ -3,5 +3,7 @@
 
 pub mod backup;
 mod forget;
+pub mod init;
 pub mod keys;
 pub mod records;
+pub mod use_ledger;

@@ -1,5 +1,8 @@
-//! Gives a command its ledger, and runs this user's single node for it if no node runs. Begin with
-//! [`ledger_cluster`].
+//! Gives a command its ledger, and runs that ledger's single node for it if it is stopped. Begin
+//! with [`ledger_cluster`].
+//!
+//! **A command gets the ledger that was chosen for it, or fails.** Only if none was found may it
+//! begin one.
 //!
 //! `config::on_demand` decides whether that is allowed. `node` is the node's process, which all
 //! commands share, and `claim` keeps it running for as long as one of them does.
@@ -7,20 +10,21 @@
 pub mod claim;
 pub mod node;
 
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
 use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_config::datadir::{DataDir, DataDirError};
+use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
+use stegcluster_config::ledger::current::Current;
+use stegcluster_config::ledger::{KnownLedger, LedgerNode, WayBack};
 use stegcluster_config::on_demand::{self, NoStart};
-use stegcluster_config::resolve::Layers;
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{ConfigError, Layer, ServeConfig, Start, resolve};
+use stegcluster_config::{ServeConfig, Start};
 use stegcluster_ops::discovery::{Cluster, DiscoveryError, SeedServers};
-use stegcluster_ops::own_node::OwnNode;
 use stegcluster_platform::clock;
 use stegcluster_platform::draft::create_private_dir;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
@@ -29,8 +33,8 @@ use stegcluster_platform::rt::sleep_blocking;
 
 use self::claim::{Claim, ClaimState};
 use self::node::{NodeArgs, NodeProcess};
+use crate::choice::name_ledger;
 use crate::files::EscapedPath as _;
-use crate::flags::environment;
 use crate::{output, process};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -60,10 +64,11 @@ pub enum NewLedger {
 /// The flag of the commands that can begin a ledger.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct InitArgs {
-    /// Begin a ledger on this machine, unless it has one
+    /// Begin a ledger on this machine, unless you have one
     ///
     /// Without this flag, the command asks on a terminal. It begins no ledger under sudo, beside the
-    /// node of the Debian package, or if this machine remembers another node.
+    /// node of the Debian package, or if the data of your current ledger is gone. If
+    /// STEGCLUSTER_DATA_DIR names an empty directory, it begins another ledger there.
     #[arg(long)]
     init: bool,
 }
@@ -79,23 +84,23 @@ impl From<InitArgs> for NewLedger {
 pub enum NoLedger {
     #[error(
         "no node runs on this host, and it has no ledger. To begin a new one, repeat this command \
-         with --init. If your cluster runs on other machines, give their addresses with --servers. \
-         If this machine was a member and has lost its data, {}",
+         with --init. If you have one in a directory, {}. If your cluster runs on other machines, \
+         give their addresses with --servers. If this machine was a member and has lost its data, {}",
+        Step::Use("DIR".into()),
         Step::Invite(None)
     )]
     Undecided,
     #[error(
-        "no node runs on this host, and it has no ledger. If your cluster runs on other machines, \
-         give their addresses with --servers. If this machine was a member and has lost its data, \
-         {}. If no machine has the ledger any more, run `stegcluster backup restore FILE` with your \
-         newest backup",
+        "no node runs on this host, and it has no ledger. If you have one in a directory, {}. If your \
+         cluster runs on other machines, give their addresses with --servers. If this machine was a \
+         member and has lost its data, {}. If no machine has the ledger any more, run \
+         `stegcluster backup restore FILE` with your newest backup",
+        Step::Use("DIR".into()),
         Step::Invite(None)
     )]
     Missing,
-    #[error("no node runs on this host, and no ledger was begun: {0}")]
-    Refused(Box<NoStart>),
-    #[error("no node runs on this host, and none was started: {0}")]
-    Ambiguous(Box<NoStart>),
+    #[error("no ledger was begun: {0}")]
+    Refused(NoStart),
 }
 
 struct ClaimedNode {
@@ -111,101 +116,102 @@ pub fn ledger_cluster(
     config: Option<&Path>,
     new_ledger: NewLedger,
 ) -> Result<Cluster> {
-    if seeds.configured.is_some() {
-        return Ok(seeds.wait_for_ledger()?);
-    }
-    let args = NodeArgs { init: false, config: config.map(Path::to_owned) };
-    if !local_node::processes().iter().any(is_served)
-        && let Ok(planned) = plan(config)
-        && planned.start == Start::Resume
-    {
-        return use_node(seeds, &planned.data_dir, &args);
-    }
-    let found = find_served(seeds);
-    if !lacks_ledger(&found) {
-        let cluster = found?;
-        if let Some(running) = cluster.best().and_then(|status| status.cluster_uuid) {
-            on_demand::check_no_hidden_ledger(&layers(config)?, running)?;
+    let cluster = match reach(seeds, config)? {
+        Reached::Claimed(cluster) => cluster,
+        Reached::Other(choice) if choice.lacks_ledger() => {
+            without_ledger(seeds, choice, config, new_ledger)?
         }
-        return Ok(cluster);
-    }
-    match plan(config) {
-        // Another command has begun the ledger meanwhile, or its `serve` has ended.
-        Ok(planned) if planned.start == Start::Resume => {
-            if local_node::processes().iter().any(is_served) {
-                return Ok(found?);
-            }
-            use_node(seeds, &planned.data_dir, &args)
-        }
-        Err(cause) if matches!(*cause, NoStart::SeveralLedgers { .. }) => {
-            Err(NoLedger::Ambiguous(cause).into())
-        }
-        Ok(_) if new_ledger == NewLedger::Never => found.map_err(|_| NoLedger::Missing.into()),
-        Err(_) if new_ledger == NewLedger::Never => Ok(found?),
-        Ok(ServeConfig { data_dir, .. }) => {
-            if new_ledger == NewLedger::Ask && !ask(&data_dir)? {
-                // A trial explains by itself why it keeps no records.
-                return found.map_err(|_| NoLedger::Undecided.into());
-            }
-            begin(seeds, args)
-        }
-        // The usual message names a node that can be started.
-        Err(_) if new_ledger == NewLedger::Ask && OwnNode::not_running() != OwnNode::Unknown => {
-            Ok(found?)
-        }
-        Err(cause) => Err(NoLedger::Refused(cause).into()),
-    }
-}
-
-/// Returns true for a process of `serve` with a lasting ledger. While one runs, no command starts a
-/// node.
-fn is_served(process: &LocalNode) -> bool {
-    process.is_trusted && !process.is_temporary && process.kind != ProcessKind::OnDemand
-}
-
-/// Returns the cluster that `serve` runs. While that `serve` waits for other commands, their
-/// on-demand node has its ledger.
-fn find_served(seeds: &SeedServers) -> Result<Cluster, DiscoveryError> {
-    let waiting = || {
-        let mut served = local_node::processes().into_iter().filter(is_served);
-        served.find(|process| claim::state(&process.data_dir) == ClaimState::Held)
+        Reached::Other(choice) => seeds.wait_for(Purpose::Ledger, choice)?,
     };
+    name_ledger(&cluster);
+    Ok(cluster)
+}
+
+/// The outcome of [`reach`].
+enum Reached {
+    /// The cluster of the on-demand node on which this command now has a claim.
+    Claimed(Cluster),
+    /// The chosen ledger, which has no on-demand node.
+    Other(Choice),
+}
+
+/// Chooses the ledger, and claims its on-demand node if it needs one.
+fn reach(seeds: &SeedServers, config: Option<&Path>) -> Result<Reached> {
     let started = clock::now();
     loop {
-        if let Some(LocalNode { data_dir, .. }) = waiting()
-            && let Ok(claim) = Claim::take(&data_dir)
-            && let Some(node) = on_demand_node(&local_node::processes(), &data_dir)
-            && let Some(cluster) = connect(seeds, &node)
-        {
-            *CLAIMED.lock() = Some(ClaimedNode { claim, node, child: None });
-            return cluster;
+        let choice = seeds.choose(Purpose::Ledger)?;
+        let Some(dir) = on_demand_dir(seeds, &choice)? else { return Ok(Reached::Other(choice)) };
+        let args =
+            NodeArgs { data_dir: dir.to_owned(), init: None, config: config.map(Path::to_owned) };
+        if let Some(claimed) = claim_node(&args)? {
+            return Ok(Reached::Claimed(connect(seeds, claimed, choice)?));
         }
-        let found = seeds.wait_for_ledger();
-        if !lacks_ledger(&found) || waiting().is_none() || started.elapsed() >= START_TIMEOUT {
-            return found;
+        // `serve` has been faster, or waits for a command whose node is still starting.
+        if started.elapsed() >= START_TIMEOUT {
+            return Ok(Reached::Other(choice));
         }
         sleep_blocking(POLL_INTERVAL);
     }
 }
 
-fn on_demand_node(processes: &[LocalNode], dir: &Path) -> Option<LocalNode> {
-    let mut own = processes.iter().filter(|it| it.is_trusted);
-    own.find(|it| it.kind == ProcessKind::OnDemand && it.is_in(dir)).cloned()
+/// Returns the directory of the chosen ledger, if only an on-demand node can serve it now.
+fn on_demand_dir<'a>(seeds: &SeedServers, choice: &'a Choice) -> Result<Option<&'a Path>> {
+    let (Some(WayBack::Start(_)), [node]) = (&choice.way_back, &choice.ledger.nodes[..]) else {
+        return Ok(None);
+    };
+    let dir = node.dir.as_path();
+    if choice.is_running() {
+        let holder = DataDir::lock_holder(dir);
+        let mut served = choice.processes.iter().flat_map(|process| process.pid);
+        let has_dir = served.any(|pid| Some(pid.to_string()) == holder);
+        let is_waiting = !has_dir && claim::state(dir) == ClaimState::Held;
+        return Ok(is_waiting.then_some(dir));
+    }
+    if choice.ledger.has_peers() || on_demand::check_settings(&seeds.layers).is_err() {
+        return Ok(None);
+    }
+    match on_demand::plan(&seeds.layers, Some(dir), false) {
+        Ok(_) => Ok(Some(dir)),
+        Err(NoStart::Settings(error)) => Err(error.into()),
+        Err(NoStart::NeedsServe | NoStart::Sudo) => Ok(None),
+    }
 }
 
-fn plan(config: Option<&Path>) -> Result<ServeConfig, Box<NoStart>> {
-    on_demand::plan(layers(config).map_err(NoStart::from)?)
-}
-
-fn layers(config: Option<&Path>) -> Result<Layers, ConfigError> {
-    resolve::read_layers(Layer::default(), config, environment::variables())
+/// Returns the cluster of a command for which no lasting ledger was found, and begins one if the
+/// user wants that.
+fn without_ledger(
+    seeds: &SeedServers,
+    choice: Choice,
+    config: Option<&Path>,
+    new_ledger: NewLedger,
+) -> Result<Cluster> {
+    let is_dir_named = choice.reason == Reason::NamedDir;
+    // A node may be starting, or may run in a container.
+    let found = seeds.wait_for(Purpose::Ledger, choice);
+    if !is_trial_or_nothing(&found) {
+        return Ok(found?);
+    }
+    // A trial explains by itself why it keeps no records.
+    let without_new = |error: NoLedger| match found {
+        Err(_) if !is_dir_named => Err(error.into()),
+        found => Ok(found?),
+    };
+    if new_ledger == NewLedger::Never {
+        return without_new(NoLedger::Missing);
+    }
+    on_demand::check_settings(&seeds.layers).map_err(NoLedger::Refused)?;
+    let planned = on_demand::plan(&seeds.layers, None, true).map_err(NoLedger::Refused)?;
+    // Another command may have begun the ledger meanwhile.
+    if planned.start == Start::Init && new_ledger == NewLedger::Ask && !ask(&planned.data_dir)? {
+        return without_new(NoLedger::Undecided);
+    }
+    begin(seeds, &planned, config)
 }
 
 /// Returns true if discovery has `found` nothing, or only a temporary trial.
-fn lacks_ledger(found: &Result<Cluster, DiscoveryError>) -> bool {
+fn is_trial_or_nothing(found: &Result<Cluster, DiscoveryError>) -> bool {
     match found {
         Ok(cluster) => cluster.best().is_some_and(|status| status.temporary),
-        Err(DiscoveryError::OnlyTrialRuns { .. }) => true,
         Err(DiscoveryError::Request(error)) => error.is_unreachable(),
         Err(_) => false,
     }
@@ -213,82 +219,79 @@ fn lacks_ledger(found: &Result<Cluster, DiscoveryError>) -> bool {
 
 fn ask(dir: &Path) -> std::io::Result<bool> {
     output::confirm(&format!(
-        "This machine has no ledger, which records who got which copy. If it belongs to a cluster, \
-         answer no.\nBegin a new ledger in {}?",
+        "This command needs a ledger, which records who got which copy. If this machine belongs to \
+         a cluster, answer no.\nBegin a new ledger in {}?",
         dir.escaped()
     ))
 }
 
-/// Begins a ledger, unless another command has been faster.
-fn begin(seeds: &SeedServers, args: NodeArgs) -> Result<Cluster> {
-    let user = UserDirs::of_this_process();
-    // Commands decide one at a time. Without a state directory, they cannot know of each other.
-    let state = user.state.as_deref().filter(|dir| create_private_dir(dir).is_ok());
-    let decision = state.map(|dir| {
-        claim::lock(dir, File::try_lock).with_context(|| format!("cannot lock {}", dir.escaped()))
-    });
-    let decision = decision.transpose()?;
-    let planned = plan(args.config.as_deref()).map_err(NoLedger::Refused)?;
+/// Begins the `planned` ledger, unless another command has been faster, and says where it is.
+pub fn begin(seeds: &SeedServers, planned: &ServeConfig, config: Option<&Path>) -> Result<Cluster> {
     let dir = &planned.data_dir;
-    if planned.start == Start::Resume {
-        drop(decision);
-        return use_node(seeds, dir, &args);
-    }
+    let user = UserDirs::of_this_process();
+    let before = Current::load(&user, None);
     create_private_dir(dir).with_context(|| format!("cannot create {}", dir.escaped()))?;
-    let cluster = use_node(seeds, dir, &NodeArgs { init: true, ..args })?;
-    if CLAIMED.lock().as_ref().is_some_and(|claimed| claimed.child.is_some()) {
+    let args = NodeArgs {
+        data_dir: dir.clone(),
+        init: Some(planned.id.clone()),
+        config: config.map(Path::to_owned),
+    };
+    let claimed = claim_node(&args)?;
+    let claimed = claimed.with_context(|| {
+        format!("`serve` has just started in {}; repeat this command", dir.escaped())
+    })?;
+    let is_new = planned.start == Start::Init && claimed.child.is_some();
+    let ledger = KnownLedger::from(LedgerNode::in_dir(dir));
+    let choice = Choice { reason: Reason::NamedDir, ledger: ledger.clone(), ..Choice::default() };
+    let cluster = connect(seeds, claimed, choice)?;
+    if is_new {
         output::eprint(&format!("your new ledger is in {}", dir.escaped()));
-        // The next command must find this ledger among the remembered ones.
-        let is_remembered = || user.remembered().iter().any(|(_, node)| node.is_in(dir));
-        let started = clock::now();
-        while decision.is_some() && !is_remembered() && started.elapsed() < QUORUM_TIMEOUT {
-            sleep_blocking(POLL_INTERVAL);
+        if let Some(notice) = Current::load(&user, None).start_notice(&before, &ledger) {
+            output::eprint(&notice);
         }
     }
     Ok(cluster)
 }
 
-/// Returns the cluster of the on-demand node in `dir`, or else that of a node which `serve` runs.
-fn use_node(seeds: &SeedServers, dir: &Path, args: &NodeArgs) -> Result<Cluster> {
-    let claimed = CLAIMED.lock().take();
-    let claimed = if claimed.is_some() { claimed } else { claim_node(dir, args)? };
-    let Some(claimed) = claimed else { return Ok(find_served(seeds)?) };
-    let cluster = connect(seeds, &claimed.node);
+/// Keeps the claim until [`release`], and waits until its node has elected itself.
+fn connect(seeds: &SeedServers, claimed: ClaimedNode, choice: Choice) -> Result<Cluster> {
+    let node = claimed.node.clone();
     *CLAIMED.lock() = Some(claimed);
-    Ok(cluster.context("your node has announced an invalid address")??)
-}
-
-/// Waits until the on-demand `node` has elected itself. Returns `None` if its address is invalid.
-fn connect(seeds: &SeedServers, node: &LocalNode) -> Option<Result<Cluster, DiscoveryError>> {
     // The user's credentials are for other nodes.
     let seeds = SeedServers { token: None, roots: None, ..seeds.clone() };
     let started = clock::now();
     loop {
-        let cluster = seeds.only(node)?;
+        let cluster = seeds.only(&node, choice.clone()).context("your node has no address")?;
         if cluster.best().is_some_and(|it| it.quorum) || started.elapsed() >= QUORUM_TIMEOUT {
-            return Some(cluster.status().map(drop).map(|()| cluster));
+            cluster.status()?;
+            return Ok(cluster);
         }
         sleep_blocking(POLL_INTERVAL);
     }
 }
 
-/// Waits until the on-demand node in `dir` serves, and starts it if nobody else has. Returns `None`
-/// if `serve` runs a node of this user.
-fn claim_node(dir: &Path, args: &NodeArgs) -> Result<Option<ClaimedNode>> {
+/// Waits until the on-demand node of `args` serves, and starts it if nobody else has. Returns `None`
+/// if there is none, and `serve` runs in its directory.
+fn claim_node(args: &NodeArgs) -> Result<Option<ClaimedNode>> {
+    let dir = &args.data_dir;
     // A `serve` announces its node before it looks at the claims. So one of the two sees the other.
     let claim = Claim::take(dir).with_context(|| format!("cannot lock {}", dir.escaped()))?;
     let started = clock::now();
     let mut child: Option<NodeProcess> = None;
     while started.elapsed() < START_TIMEOUT {
         let processes = local_node::processes();
-        if child.is_none() && processes.iter().any(is_served) {
-            return Ok(None);
-        }
-        if let Some(node) = on_demand_node(&processes, dir) {
+        let (on_demand, served): (Vec<_>, Vec<_>) = processes
+            .iter()
+            .filter(|process| process.is_trusted && process.name.is_some() && process.is_in(dir))
+            .partition(|process| process.kind == ProcessKind::OnDemand);
+        if let Some(node) = on_demand.into_iter().next().cloned() {
             if let Some(loser) = child.take_if(|child| node.pid != Some(child.pid())) {
                 loser.discard();
             }
             return Ok(Some(ClaimedNode { claim, node, child }));
+        }
+        if child.is_none() && !served.is_empty() {
+            return Ok(None);
         }
         if let Some(running) = &mut child {
             match running.failure() {
@@ -323,7 +326,8 @@ pub fn release() {
     drop(claim);
     let Some(pid) = node.pid else { return };
     let is_shared = || claim::state(&node.data_dir) == ClaimState::Held;
-    process::wait_until(|| {
+    // The node first removes the names of a pending erasure from its files.
+    process::wait_until(SCRUB_TIMEOUT, || {
         let has_exited = match &mut child {
             Some(child) => child.has_exited(),
             None => process::has_exited(pid),

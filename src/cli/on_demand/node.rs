@@ -6,34 +6,43 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_config::{ServeConfig, Start};
+use stegcluster_api::ident::NodeName;
+use stegcluster_config::{Layer, ServeConfig, on_demand, resolve};
 use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 use stegcluster_platform::executable;
 use stegcluster_platform::rt::sleep_blocking;
 
 use super::claim;
 use crate::exit;
+use crate::flags::environment;
 
 /// A signal that arrives before the node handles it may be lost, so it is repeated.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Run this user's single node while commands have a claim on it
+/// Run a single node while commands have a claim on it
 #[derive(Debug, Clone, clap::Args)]
 pub struct NodeArgs {
-    /// The user has decided to begin a ledger
     #[arg(long)]
-    pub(super) init: bool,
+    pub(super) data_dir: PathBuf,
+    /// Begin a ledger with a node of this name, unless the directory has one
+    #[arg(long)]
+    pub(super) init: Option<NodeName>,
     #[arg(long)]
     pub(super) config: Option<PathBuf>,
 }
 
 /// Runs the node with `serve`, until the last claim has ended.
 pub fn run(args: &NodeArgs, serve: fn(ServeConfig) -> Result<exit::Code>) -> Result<exit::Code> {
-    let config = super::plan(args.config.as_deref())?;
-    ensure!(args.init || config.start != Start::Init, "its ledger is gone");
+    let mut flags = Layer::default();
+    if let Some(id) = &args.init {
+        flags.assignment(&format!("id={id}"))?;
+    }
+    let layers = resolve::read_layers(flags, args.config.as_deref(), environment::variables())?;
+    layers.runner.adopt();
+    let config = on_demand::plan(&layers, Some(&args.data_dir), args.init.is_some())?;
     let dir = config.data_dir.clone();
     let watcher = std::thread::Builder::new().name("claims".into());
     watcher.spawn(move || stop_after_last_claim(&dir)).context("cannot start a thread")?;
@@ -54,7 +63,8 @@ pub(super) struct NodeProcess(Child);
 impl NodeProcess {
     pub fn start(args: &NodeArgs) -> Result<Self> {
         let mut command = executable::command();
-        command.arg("_node").args(args.init.then_some("--init"));
+        command.args(["_node", "--data-dir"]).arg(std::path::absolute(&args.data_dir)?);
+        command.args(args.init.iter().map(|id| format!("--init={id}")));
         if let Some(config) = &args.config {
             command.arg("--config").arg(config);
         }

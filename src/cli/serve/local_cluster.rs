@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
+use stegcluster_config::ledger::current::{Current, Occasion};
+use stegcluster_config::ledger::{KnownLedger, LedgerNode};
 use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::client::StopSignal;
@@ -52,14 +54,12 @@ pub fn run(
     let kind = FleetKind::Shared { data_dir };
     let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
     announce(&fleet);
-    if !fleet.is_temporary() {
-        // The cluster also works without a home directory.
-        let _ = UserDirs::of_this_process().remember_local_cluster(fleet.dir());
-    }
+    let before = Current::load(&UserDirs::of_this_process(), None);
     let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
     let result = match started {
         Ok(()) => {
-            output::print(&instructions(&fleet, has_neighbours));
+            let note = start_notice(&fleet, &before).map(|notice| format!("Note: {notice}.\n"));
+            output::print(&(instructions(&fleet, has_neighbours) + &note.unwrap_or_default()));
             watch(&mut fleet, &stop)
         }
         Err(FleetError::Stopped) => Ok(()),
@@ -68,6 +68,19 @@ pub fn run(
     // The nodes must be gone before their directory is deleted, also after an error.
     fleet.stop_all(STOP_TIMEOUT);
     result.map(|()| exit::OK)
+}
+
+/// Returns what the start of `fleet` means for the current ledger, which was `before`. Its nodes say
+/// that only in their logs.
+fn start_notice(fleet: &Fleet, before: &Current) -> Option<String> {
+    if fleet.is_temporary() {
+        return None;
+    }
+    let mut ledger = KnownLedger::from(LedgerNode::in_dir(&fleet.dir().join("n1")));
+    ledger.add_local_members();
+    // The nodes may not have written the file yet. They also report an error.
+    let current = Current::register(&UserDirs::of_this_process(), &ledger, Occasion::Start).ok()?;
+    current.start_notice(before, &ledger)
 }
 
 /// Lets `stegcluster stop` find this process.

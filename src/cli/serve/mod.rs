@@ -27,7 +27,7 @@ use crate::{on_demand, output, process};
 /// database that records who got each marked copy. To try a cluster of three nodes on this machine,
 /// run `serve --local 3`. Without --data-dir, that trial keeps nothing, and so marks no copies.
 ///
-/// Without flags, this restarts the node that ran here before, even if the machine has a new
+/// Without flags, this restarts the node of your current ledger, even if the machine has a new
 /// address. It never creates a new ledger. If that node still runs, add --restart. On one machine,
 /// `mark`, `trace`, `records`, `keys` and `backup` need no `serve`, because they run a single node by
 /// themselves.

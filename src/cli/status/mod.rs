@@ -9,11 +9,12 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::advice::Runner;
+use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::diagnosis::{Observations, diagnose};
 use stegcluster_ops::discovery::{Cluster, STATUS_DELAY, SeedServers};
 use stegcluster_ops::health::{self, Health, HealthReport};
-use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::local_node;
 use stegcluster_platform::rt::sleep_blocking;
 
 use self::table::render;
@@ -91,6 +92,9 @@ struct StatusJson<'a> {
     diagnosis: Option<String>,
     /// The log files of the user's own nodes.
     log_files: Vec<PathBuf>,
+    /// What the cluster is, unless it is the user's current ledger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<String>,
 }
 
 /// Prints the status once, or repeatedly with `--watch`.
@@ -98,22 +102,26 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let seeds = args.servers.seeds()?;
     let timeout = args.timeout;
     if args.watch {
-        return Ok(watch(&seeds, &args));
+        return watch(&seeds, &args);
     }
-    let mut cluster = seeds.discover(timeout).settled(timeout);
+    let mut cluster = seeds.discover(timeout)?.settled(timeout);
     let mut seen = cluster.observe(&cluster, timeout);
     if seen.broken_link().is_some() {
         // A node that has just started looks blocked until its peers poll it again.
         sleep_blocking(STATUS_DELAY);
-        cluster = seeds.discover(timeout);
+        cluster = seeds.discover(timeout)?;
         seen = cluster.observe(&cluster, timeout);
     }
-    let log_files = log_files(&seeds, &seen.report);
+    let log_files = log_files(&cluster.choice, &seen.report);
+    let caveat = cluster.choice.caveat();
     if args.json {
         let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.paragraphs().join(" "));
-        output::emit_json(true, &StatusJson { report: &seen.report, diagnosis, log_files })?;
+        output::emit_json(
+            true,
+            &StatusJson { report: &seen.report, diagnosis, log_files, target: caveat },
+        )?;
     } else {
-        print(&seen);
+        print(&seen, caveat.as_deref());
         if !log_files.is_empty() {
             output::print(&format!(
                 "\nLog: {}\n",
@@ -127,21 +135,25 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     Ok(if is_rejected { exit::FAILED } else { code(seen.report.health) })
 }
 
-/// Returns the log files of the user's running members, or else that of the node which ran last.
-fn log_files(seeds: &SeedServers, report: &HealthReport) -> Vec<PathBuf> {
-    let mut nodes = local_node::running();
+/// Returns the log files of the user's running members, or else those of the stopped ledger.
+fn log_files(choice: &Choice, report: &HealthReport) -> Vec<PathBuf> {
+    let mut nodes = if choice.reason == Reason::NamedServers || choice.reason == Reason::PackageList
+    {
+        local_node::running()
+    } else {
+        choice.processes.clone()
+    };
     nodes.retain(|node| node.is_trusted);
     if let Some(status) = &report.status {
         let members = status.nodes.iter().map(|it| health::address(it, it.http_port)).collect_vec();
         nodes.retain(|node| members.contains(&node.advertise));
     }
-    if nodes.is_empty() && seeds.configured.is_none() {
-        let is_stopped = |node: &LocalNode| report.status.is_none() || node.has_network_peers();
-        let last = UserDirs::of_this_process().remembered().into_iter().next();
-        nodes.extend(last.map(|(_, node)| node).filter(is_stopped));
+    let mut files = nodes.into_iter().filter_map(|node| node.log_file).collect_vec();
+    if files.is_empty() && matches!(choice.reason, Reason::Current | Reason::NamedDir) {
+        let names = choice.ledger.nodes.iter().flat_map(|node| &node.name);
+        files.extend(names.filter_map(|name| UserDirs::of_this_process().log_file(name)));
     }
-    let files = nodes.into_iter().filter_map(|node| node.log_file);
-    files.filter(|file| file.to_str().is_some() && file.exists()).unique().collect()
+    files.into_iter().filter(|file| file.to_str().is_some() && file.exists()).unique().collect()
 }
 
 /// Prints the link to the dashboard. It has the node's token, so a file or a pipe does not get it.
@@ -164,30 +176,41 @@ fn code(health: Health) -> exit::Code {
 }
 
 /// Redraws the status until the user presses Ctrl-C, or stdout is closed.
-fn watch(seeds: &SeedServers, args: &StatusArgs) -> exit::Code {
+fn watch(seeds: &SeedServers, args: &StatusArgs) -> anyhow::Result<exit::Code> {
     let stop = &interrupt::take_over().graceful;
     let timeout = args.timeout;
     let mut known: Option<Cluster> = None;
     loop {
         // Start from the trusted nodes that responded last time, in case the seed has gone down.
         let refreshed = known.as_ref().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
-        let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
+        let cluster = match refreshed {
+            Some(cluster) => cluster,
+            None => {
+                let mut choice = seeds.choose(Purpose::Failover)?;
+                if choice.reason == Reason::NamedServers {
+                    let met = known.as_ref().and_then(Cluster::uuid);
+                    choice.ledger.cluster = choice.ledger.cluster.or(met);
+                }
+                seeds.reach(choice, timeout)
+            }
+        };
+        let caveat = cluster.choice.caveat();
         let seen = cluster.observe(known.as_ref().unwrap_or(&cluster), timeout);
         if cluster.is_reachable() {
             known = Some(cluster);
         }
         term::clear();
-        print(&seen);
+        print(&seen, caveat.as_deref());
         if !output::try_print("\n") || stop.wait(args.interval) {
-            return code(seen.report.health);
+            return Ok(code(seen.report.health));
         }
     }
 }
 
 /// Prints the table and the diagnosis. Without a table, the diagnosis is an error message.
-fn print(seen: &Observations) {
+fn print(seen: &Observations, caveat: Option<&str>) {
     let width = term::columns().unwrap_or(WIDTH).min(WIDTH);
-    for (line, style) in render(seen, width) {
+    for (line, style) in render(seen, caveat, width) {
         output::print_styled(&line, style);
         output::print("\n");
     }
@@ -253,7 +276,8 @@ mod tests {
 
     fn text(results: &[StatusResult], width: usize) -> String {
         let statuses = results.iter().flatten().cloned().collect();
-        let lines = render(&Observations { statuses, ..Observations::new(assess(results)) }, width);
+        let lines =
+            render(&Observations { statuses, ..Observations::new(assess(results)) }, None, width);
         lines.into_iter().map(|(line, _)| line + "\n").collect()
     }
 
@@ -311,7 +335,7 @@ mod tests {
     fn node_that_wants_a_token_is_not_called_unreachable() {
         let no_source = Some(NoSource::AccessDenied("401".to_owned()));
         let seen = Observations { no_source, ..Observations::new(assess(&[])) };
-        assert!(render(&seen, WIDTH)[0].0.starts_with("NO ACCESS: "));
+        assert!(render(&seen, None, WIDTH)[0].0.starts_with("NO ACCESS: "));
     }
 
     #[test]

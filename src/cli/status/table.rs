@@ -22,8 +22,9 @@ const HEADERS: [&str; 10] =
 /// The columns from this one on have numbers, and are aligned to the right.
 const FIRST_NUMBER: usize = 5;
 
-/// Renders what `seen` has, with the text wrapped to `width` columns.
-pub(super) fn render(seen: &Observations, width: usize) -> Vec<StyledLine> {
+/// Renders what `seen` has, with the text wrapped to `width` columns. The first line has the
+/// `caveat` about the cluster, however long that is.
+pub(super) fn render(seen: &Observations, caveat: Option<&str>, width: usize) -> Vec<StyledLine> {
     let report = &seen.report;
     let (health, style) = match report.health {
         Health::Healthy => ("healthy", Style::Good),
@@ -48,7 +49,11 @@ pub(super) fn render(seen: &Observations, width: usize) -> Vec<StyledLine> {
         }
         _ => String::new(),
     };
-    let header = wrapped(&format!("{health}{scope}: {}{doubt}", summary(status)), width, 2);
+    let header = format!("{health}{scope}: {}{doubt}", summary(status));
+    let header = match caveat {
+        Some(caveat) => vec![format!("{header} ({caveat})")],
+        None => wrapped(&header, width, 2),
+    };
     let mut lines: Vec<StyledLine> = header.into_iter().map(|line| (line, style)).collect();
     lines.push((String::new(), Style::Plain));
     lines.extend(table(seen, &status.nodes, width));

@@ -151,7 +151,12 @@ pub(crate) mod keys {
     }
 
     pub fn watermark_prefix(generation: u32, watermark: WatermarkId) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[WATERMARK], &watermark.0.to_be_bytes()].concat()
+        [watermarks(generation).as_slice(), &watermark.0.to_be_bytes()].concat()
+    }
+
+    /// Returns the common prefix of all keys of the watermark index.
+    pub fn watermarks(generation: u32) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[WATERMARK]].concat()
     }
 
     /// Returns a key of the watermark index: prefix, big-endian watermark id, record id.

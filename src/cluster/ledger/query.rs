@@ -123,6 +123,19 @@ impl Ledger {
         self.by_prefix(|generation| keys::watermark_prefix(generation, watermark))
     }
 
+    /// Returns true if the ledger has the record of a marked copy.
+    pub fn has_copies(&self) -> Result<bool, StoreError> {
+        self.read(|view, state| {
+            let prefix = keys::watermarks(state.generation);
+            let mut has_copies = false;
+            try_scan(view, Column::Ledger, &prefix, &range_end(&prefix), &mut |_, _| {
+                has_copies = true;
+                Ok(ControlFlow::Break(()))
+            })?;
+            Ok(has_copies)
+        })
+    }
+
     /// Returns the active key, and each retired key that marked a recorded copy.
     pub fn keys_in_use(&self) -> Result<Vec<WatermarkKey>, StoreError> {
         self.read(|view, state| {

@@ -107,7 +107,8 @@ impl Connector for ServerConnector {
         if let Some(Provenance::OwnNode(key)) = own.map(Server::provenance)
             && !details.needs_tls()
         {
-            let key = key.ok_or_else(|| io::Error::other(UntrustedServer("it needs https://".into())))?;
+            let key =
+                key.ok_or_else(|| io::Error::other(UntrustedServer("it needs https://".into())))?;
             return Ok(Some(UnixTransport::connect(key, details)?.boxed()));
         }
         let Some(tcp) = self.tcp.connect(details, chained)? else { return Ok(None) };

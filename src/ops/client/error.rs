@@ -26,6 +26,9 @@ pub enum ClientError {
     /// the request.
     #[error("{server}: {cause}")]
     Untrusted { server: String, cause: String },
+    /// The server is not of the cluster that the command means. It has not executed the request.
+    #[error("{server}: a node of another cluster responds at this address")]
+    OtherCluster { server: String },
     /// The connection broke or timed out. The server may have executed the request.
     #[error("{server}: no response: {cause}")]
     NoResponse { server: String, cause: TransportError },
@@ -97,6 +100,7 @@ impl ClientError {
         match self {
             Self::NotSent { server, .. }
             | Self::Untrusted { server, .. }
+            | Self::OtherCluster { server }
             | Self::NoResponse { server, .. }
             | Self::Rejected { server, .. }
             | Self::BadResponse { server, .. } => Some(server),
@@ -134,7 +138,9 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = parse_json(body).ok();
         let (code, message) = match problem {
-            Some(Problem { code: Code::OtherCluster, .. }) => return Self::other_cluster(server),
+            Some(Problem { code: Code::OtherCluster, .. }) => {
+                return Self::OtherCluster { server: server.to_owned() };
+            }
             Some(Problem { code: Code::Unauthorized, error, .. }) => (
                 Some(Code::Unauthorized),
                 format!("{error}; to give this command a token, use --token-file"),
@@ -147,12 +153,6 @@ impl ClientError {
             }
         };
         Self::Rejected { server: server.to_owned(), status, code, message, retry_after }
-    }
-
-    /// Returns the error for a node that is not of the cluster that the command means.
-    pub(crate) fn other_cluster(server: &str) -> Self {
-        let cause = "the node at this address does not belong to this cluster".to_owned();
-        Self::Untrusted { server: server.to_owned(), cause }
     }
 
     /// Explains why the node that sent `status` has no quorum, and what to do.
@@ -244,7 +244,10 @@ impl ClientError {
     /// Returns true if another server, or the same server later, may accept the request.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
+            Self::NotSent { .. }
+            | Self::Untrusted { .. }
+            | Self::OtherCluster { .. }
+            | Self::NoResponse { .. } => true,
             Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
             Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
         }
@@ -253,7 +256,10 @@ impl ClientError {
     /// Returns true if the server may have executed the request.
     pub fn outcome_unknown(&self) -> bool {
         match self {
-            Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
+            Self::NotSent { .. }
+            | Self::Untrusted { .. }
+            | Self::OtherCluster { .. }
+            | Self::Stopped => false,
             Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
             // A node that is busy or has an injected fault rejects before doing any work. After
             // other 5xx errors, the record may have been proposed and may still commit.
@@ -267,6 +273,7 @@ impl ClientError {
         match self {
             Self::NotSent { .. }
             | Self::Untrusted { .. }
+            | Self::OtherCluster { .. }
             | Self::NoResponse { .. }
             | Self::Stopped => true,
             Self::Rejected { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => false,

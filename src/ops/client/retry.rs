@@ -235,7 +235,7 @@ impl Retries {
     /// Notes that the attempt on `server`, which began at `sent`, has now failed with `error`.
     pub fn record(&mut self, server: usize, error: ClientError, sent: Instant, now: Instant) {
         self.tried[server].count += 1;
-        if let ClientError::Untrusted { .. } = error {
+        if let ClientError::Untrusted { .. } | ClientError::OtherCluster { .. } = error {
             self.tried[server].allowed = Allowed::Never;
         } else if let Some(retry_after) = error.retry_after() {
             self.tried[server].allowed = Allowed::From(now + backoff(retry_after));

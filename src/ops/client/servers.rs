@@ -74,8 +74,8 @@ pub enum Provenance {
 }
 
 impl Provenance {
-    /// Returns what the word of the user's own `node` is worth. Without a socket for HTTP or a
-    /// certificate, nothing tells who responds at its address.
+    /// Returns the provenance of the address that the user's own `node` has announced. Without a
+    /// socket for HTTP or a certificate, nothing tells who responds at that address.
     pub fn of_own(node: &LocalNode) -> Self {
         if node.http_socket.is_some() || node.certificate.is_some() {
             Self::OwnNode(node.http_socket)

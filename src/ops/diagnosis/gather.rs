@@ -83,7 +83,7 @@ impl Cluster {
     /// Finds out why no source has sent a status.
     fn explain_no_source(&self) -> NoSource {
         if self.is_absent() {
-            return NoSource::NoNode(OwnNode::examine());
+            return NoSource::NoNode(OwnNode::of(&self.choice));
         }
         let errors = self.failures.iter().map(|(_, error)| error.clone()).collect_vec();
         if let Err(error) = self.status()
@@ -96,12 +96,12 @@ impl Cluster {
             };
         }
         let is_own = match self.origin {
-            SeedOrigin::StoppedNode(_) => true,
-            SeedOrigin::LocalNode => self.local_nodes().iter().any(|node| node.is_trusted),
+            SeedOrigin::StoppedNode(_) | SeedOrigin::Stopped => true,
+            SeedOrigin::LocalNode => self.choice.processes.iter().any(|node| node.is_trusted),
             SeedOrigin::Named | SeedOrigin::DefaultPorts => false,
         };
         if is_own {
-            return NoSource::OwnNodeDown(OwnNode::examine());
+            return NoSource::OwnNodeDown(OwnNode::of(&self.choice));
         }
         let mut addresses = self.local_nodes().iter().map(|node| &node.address);
         let unasked_node =
@@ -117,7 +117,9 @@ impl Cluster {
             _ => self.best()?.nodes.iter().filter_map(|node| self.address(node)).collect(),
         };
         let is_ours = |status: &ClusterStatus| match &self.origin {
-            SeedOrigin::StoppedNode(node) => has_member(status, node),
+            SeedOrigin::StoppedNode(node) => {
+                has_member(status, self.choice.ledger.cluster, &node.advertise)
+            }
             _ => self.includes(status),
         };
         let peers = peers.into_iter().filter(|it| !self.seeds.iter().contains(it));

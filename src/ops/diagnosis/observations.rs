@@ -35,6 +35,7 @@ impl ClientPort {
             ClientError::NotSent { cause: TransportError::Refused, .. } => Self::Refuses,
             ClientError::NoResponse { cause: TransportError::ResponseTimeout, .. } => Self::Hangs,
             ClientError::NotSent { .. } | ClientError::NoResponse { .. } => Self::Silent,
+            ClientError::OtherCluster { .. } => Self::OtherCluster,
             _ => Self::Foreign,
         }
     }

@@ -1,11 +1,13 @@
 //! Asks the seeds and then the other members for their status, and notes who has told each address.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::ClusterUuid;
+use stegcluster_config::ledger::LedgerNode;
+use stegcluster_config::ledger::choice::{Choice, Reason};
 use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::net::dns;
 use stegcluster_platform::rt::sleep_blocking;
@@ -22,6 +24,8 @@ pub struct Cluster {
     /// The seeds, with the credentials.
     pub(crate) seeds: Servers,
     pub(crate) origin: SeedOrigin,
+    /// Which ledger the command has chosen, and why.
+    pub choice: Arc<Choice>,
     /// See [`Cluster::local_nodes`].
     pub(super) local_nodes: OnceLock<Vec<LocalNode>>,
     /// One entry for each node that responded. The seeds come first.
@@ -38,16 +42,20 @@ pub(crate) enum SeedOrigin {
     /// A node on this host has told them, or has saved them.
     LocalNode,
     /// The only seed is the user's own node. It is down, and its saved peers have no TLS.
-    StoppedNode(Box<LocalNode>),
+    StoppedNode(Box<LedgerNode>),
+    /// The chosen ledger has no node that could be asked.
+    Stopped,
     DefaultPorts,
 }
 
-/// Returns true if `status` is of the cluster of `local`, and its member list has the address of
-/// `local`.
-pub(crate) fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
-    let clusters = local.membership.as_ref().map(|it| it.cluster).zip(status.cluster_uuid);
-    clusters.is_none_or(|(ours, theirs)| ours == theirs)
-        && status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
+/// Returns true if `status` is of `cluster`, and its member list has the address `advertise`.
+pub(crate) fn has_member(
+    status: &ClusterStatus,
+    cluster: Option<ClusterUuid>,
+    advertise: &str,
+) -> bool {
+    cluster.zip(status.cluster_uuid).is_none_or(|(ours, theirs)| ours == theirs)
+        && status.nodes.iter().any(|node| health::address(node, node.http_port) == advertise)
 }
 
 impl Cluster {
@@ -55,6 +63,7 @@ impl Cluster {
         Self {
             seeds,
             origin,
+            choice: Arc::default(),
             local_nodes: OnceLock::new(),
             nodes: Vec::new(),
             failures: Vec::new(),
@@ -71,10 +80,13 @@ impl Cluster {
     ) -> Self {
         let (seeds, responses) = fetch_from_seeds(seeds, timeout);
         let mut cluster = Self::new(seeds, origin);
+        let id_in = |response: &StatusResult| response.as_ref().ok()?.cluster_uuid;
+        let meant = cluster.seeds.cluster;
+        // If the seeds disagree, `Self::status` fails, and the diagnosis needs the status of each.
+        let is_absent = meant.is_some() && responses.iter().all(|(_, it)| id_in(it) != meant);
         for (server, mut response) in responses {
-            let id = response.as_ref().ok().and_then(|status| status.cluster_uuid);
-            if id.zip(cluster.seeds.cluster).is_some_and(|(theirs, ours)| theirs != ours) {
-                response = Err(ClientError::other_cluster(server.url()));
+            if is_absent && id_in(&response).is_some() {
+                response = Err(ClientError::OtherCluster { server: server.to_string() });
             }
             if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
@@ -89,7 +101,7 @@ impl Cluster {
         for (server, mut response) in fetch_statuses(cluster.seeds.with_list(others), timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
-                response = Err(ClientError::other_cluster(server.url()));
+                response = Err(ClientError::OtherCluster { server: server.to_string() });
             }
             // A member speaks only for itself.
             let is_asked = |status: &ClusterStatus| {
@@ -128,9 +140,10 @@ impl Cluster {
         let members = self.unreachable().filter_map(|node| self.address(node));
         let sources = servers.cloned().chain(members).filter(|it| self.is_source(it));
         let seeds = self.seeds.with_list(sources).unwrap_or(self.seeds.clone());
-        Self::query(seeds, self.origin.clone(), timeout, |status| {
+        let cluster = Self::query(seeds, self.origin.clone(), timeout, |status| {
             self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
-        })
+        });
+        Self { choice: Arc::clone(&self.choice), ..cluster }
     }
 
     /// Returns true if `server` may say who the members are, who leads, and whether there is a
@@ -222,7 +235,8 @@ impl Cluster {
         let is_own = |node: &&LocalNode| {
             node.is_trusted && (node.address == address || node.advertise == address)
         };
-        let own = if server.is_on_this_machine() { self.local_nodes().iter().find(is_own) } else { None };
+        let own =
+            if server.is_on_this_machine() { self.local_nodes().iter().find(is_own) } else { None };
         Some(server.told_by(own.map_or(Provenance::Hearsay, Provenance::of_own)))
     }
 
@@ -251,9 +265,26 @@ impl Cluster {
         !self.nodes.is_empty() || self.failures.iter().any(|(_, error)| !error.is_unreachable())
     }
 
-    /// Returns true if no cluster is configured or running.
-    pub fn is_absent(&self) -> bool {
-        matches!(self.origin, SeedOrigin::DefaultPorts) && self.contacted().next().is_none()
+    /// Returns true if no servers are configured, and no node runs.
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self.origin, SeedOrigin::DefaultPorts | SeedOrigin::Stopped)
+            && self.contacted().next().is_none()
+            && !self.choice.is_running()
+    }
+
+    /// Returns true if nothing runs, and the user can mean no cluster that is merely stopped.
+    pub fn is_unknown(&self) -> bool {
+        let Choice { reason, ledger, .. } = &*self.choice;
+        self.is_absent() && *reason != Reason::NamedDir && (!ledger.has_peers() || ledger.is_gone())
+    }
+
+    /// Names the ledger for a message: by its directory on this host, or else by its cluster's id.
+    pub fn ledger_name(&self) -> String {
+        match (self.choice.ledger.nodes.is_empty(), self.uuid()) {
+            (true, Some(id)) => format!("the ledger of the cluster {id} at {}", self.seeds),
+            (true, None) => format!("the ledger at {}", self.seeds),
+            (false, _) => format!("the ledger in {}", self.choice.ledger.dir().display()),
+        }
     }
 
     /// Returns the usable nodes that sent a status, for test data only. If none did, returns the
@@ -294,7 +325,7 @@ impl Cluster {
             let is_lost =
                 |it: &Server| matches!(it.provenance(), Provenance::OwnNode(_)) && !it.is_trusted();
             if matches!(self.origin, SeedOrigin::StoppedNode(_)) || self.seeds.iter().all(is_lost) {
-                return DiscoveryError::OwnNodeDown { advice: OwnNode::examine() };
+                return DiscoveryError::OwnNodeDown { advice: OwnNode::of(&self.choice) };
             }
             if self.failures.iter().any(|(_, error)| error.is_access_denied())
                 && let Err(not_own) = self.trusted()
@@ -307,7 +338,8 @@ impl Cluster {
                 Some(error) => error.into(),
                 None => {
                     let server = "no cluster found".to_owned();
-                    let cause = TransportError::Other(not_found(&OwnNode::examine()).join(". "));
+                    let cause =
+                        TransportError::Other(not_found(&OwnNode::of(&self.choice)).join(". "));
                     ClientError::NotSent { server, cause }.into()
                 }
             }

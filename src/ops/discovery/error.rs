@@ -2,6 +2,7 @@
 
 use stegcluster_api::advice::Step;
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::ledger::choice::NoChoice;
 
 use crate::client::ClientError;
 use crate::own_node::OwnNode;
@@ -24,12 +25,9 @@ pub enum DiscoveryError {
          run with --open. If you have no such token, you need your own node"
     )]
     OwnNodeDown { advice: OwnNode },
-    /// The machine has a ledger, but only a temporary cluster runs.
-    #[error(
-        "only a temporary trial cluster runs on this machine, and it does not have your ledger. \
-         Stop the trial. {advice}"
-    )]
-    OnlyTrialRuns { advice: OwnNode },
+    /// It is unknown which ledger the user means.
+    #[error(transparent)]
+    NoChoice(#[from] NoChoice),
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),

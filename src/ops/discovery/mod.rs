@@ -1,4 +1,4 @@
-//! Finds the cluster for a command. Begin with [`SeedServers::discover`].
+//! Finds the cluster for a command. Begin with [`SeedServers::reach`].
 //!
 //! `seeds` finds the first nodes to ask, and `cluster` asks them and the other members. It notes who
 //! has told each address, from which [`Server::is_trusted`](crate::client::Server::is_trusted)

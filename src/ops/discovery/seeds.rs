@@ -1,30 +1,36 @@
-//! Finds the first nodes to ask: those that the user has named, or else those on this host.
+//! Finds the first nodes to ask: those of the ledger that `config::ledger::choice` has chosen.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_config::{WayBack, remembered};
+use stegcluster_config::ledger::choice::{self, Choice, Purpose, Reason};
+use stegcluster_config::ledger::{KnownLedger, LedgerNode, ServerSource, Situation};
+use stegcluster_config::resolve::Layers;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
-use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::rt::sleep_blocking;
 
 use super::cluster::{Cluster, SeedOrigin, has_member};
 use super::error::DiscoveryError;
-use super::fetch::{STARTUP_POLL, STARTUP_TIMEOUT, STATUS_TIMEOUT};
+use super::fetch::{STARTUP_POLL, STARTUP_TIMEOUT, STATUS_TIMEOUT, fetch_statuses};
 use crate::client::{ClientError, Provenance, Server, Servers, Token};
-use crate::own_node::OwnNode;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
 /// and works only on Linux.
 const FALLBACK_SEEDS: &str = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083";
 
-/// The seed addresses and credentials for discovery.
+/// What the user has said about the cluster, and the credentials for it.
 #[derive(Debug, Clone)]
 pub struct SeedServers {
-    /// Addresses from flags or the config file. If set, these are the only seeds.
+    /// The addresses that the user has named, or else those in the package's configuration.
     pub configured: Option<Servers>,
+    /// Where the user has named those addresses. `None` for those of the package.
+    pub source: Option<ServerSource>,
+    /// The user's variables and configuration file, which may name a data directory.
+    pub layers: Layers,
     /// The user's bearer token, if one was given.
     pub token: Option<Token>,
     /// The certificates that the user trusts. If set, addresses without a scheme use HTTPS.
@@ -33,86 +39,82 @@ pub struct SeedServers {
     pub on_token_exposed: fn(&Server),
 }
 
-/// Which cluster a command wants, if several run on this host.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Preference {
-    /// One with several nodes, even a temporary one.
-    Peers,
-    /// One that keeps its ledger.
-    Ledger,
-}
-
 impl SeedServers {
-    /// Fetches the member list from the seeds, then the status of each member. `timeout` applies to
-    /// each request.
-    pub fn discover(&self, timeout: Duration) -> Cluster {
-        self.discover_with(Preference::Peers, timeout)
+    /// Returns the seeds of a command that has these servers in `--servers`, and no credentials.
+    pub fn named(configured: Option<Servers>) -> Self {
+        Self {
+            source: configured.is_some().then_some(ServerSource::Flag),
+            configured,
+            layers: Layers::default(),
+            token: None,
+            roots: None,
+            on_token_exposed: |_| {},
+        }
     }
 
-    fn discover_with(&self, preference: Preference, timeout: Duration) -> Cluster {
-        let cluster = match &self.configured {
-            Some(_) => Cluster::query(self.unverified(), SeedOrigin::Named, timeout, |_| true),
-            None => self.discover_unconfigured(preference, timeout),
+    /// Chooses the ledger for a command with this `purpose`.
+    pub fn choose(&self, purpose: Purpose) -> Result<Choice, DiscoveryError> {
+        let situation = Situation::read(&self.layers, self.source);
+        Ok(choice::choose(&situation, purpose, |ledger| self.peers_respond(ledger))?)
+    }
+
+    /// Finds the cluster of a command about the failover. Fetches the member list from its seeds,
+    /// then the status of each member. `timeout` applies to each request.
+    pub fn discover(&self, timeout: Duration) -> Result<Cluster, DiscoveryError> {
+        Ok(self.reach(self.choose(Purpose::Failover)?, timeout))
+    }
+
+    /// Like [`Self::discover`], for the ledger in `choice`.
+    pub fn reach(&self, choice: Choice, timeout: Duration) -> Cluster {
+        let cluster = match choice.reason {
+            Reason::NamedServers | Reason::PackageList if self.configured.is_some() => {
+                let seeds = self.unverified().in_cluster(choice.ledger.cluster);
+                Cluster::query(seeds, SeedOrigin::Named, timeout, |_| true)
+            }
+            Reason::Nothing => self.via_fallback(timeout),
+            _ => self.via_own_nodes(&choice, timeout),
         };
         let is_exposed = |it: &&Server| cluster.seeds.token_for(it).is_some() && it.is_exposed();
         if let Some(server) = cluster.responders().find(is_exposed) {
             (self.on_token_exposed)(server);
         }
-        cluster
+        Cluster { choice: Arc::new(choice), ..cluster }
     }
 
-    fn discover_unconfigured(&self, preference: Preference, timeout: Duration) -> Cluster {
-        let local = self.via_local_nodes(preference, timeout);
-        if let Some(local) = local.as_ref().filter(|local| local.is_reachable()) {
-            return local.clone();
-        }
-        let saved = self.via_saved_peers(timeout);
-        if let Some(saved) = saved.as_ref().filter(|saved| saved.is_reachable()) {
-            return saved.clone();
-        }
-        let local = local.unwrap_or_else(|| self.via_fallback(timeout));
-        match saved {
-            Some(mut saved) if !local.is_reachable() => {
+    /// Uses the chosen ledger's nodes on this host as seeds, or else their saved peers.
+    fn via_own_nodes(&self, choice: &Choice, timeout: Duration) -> Cluster {
+        let nodes = choice.processes.iter().filter(|it| it.kind != ProcessKind::Supervisor);
+        let local = self.for_nodes(&nodes.collect_vec()).map(|seeds| {
+            let seeds = seeds.in_cluster(choice.ledger.cluster);
+            Cluster::query(seeds, SeedOrigin::LocalNode, timeout, |_| true)
+        });
+        let saved = match &local {
+            Some(local) if local.is_reachable() => None,
+            Some(_) | None => self.via_saved_peers(&choice.ledger, timeout),
+        };
+        match (local, saved) {
+            (Some(local), Some(mut saved)) if !saved.is_reachable() => {
                 saved.failures.splice(..0, local.failures);
                 saved
             }
-            Some(_) | None => local,
+            (_, Some(cluster)) | (Some(cluster), None) => cluster,
+            (None, None) => Cluster::new(self.fallback(), SeedOrigin::Stopped),
         }
     }
 
-    /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for
-    /// a slow link to a configured server.
-    pub fn wait_for_cluster(&self) -> Result<Cluster, DiscoveryError> {
-        self.wait_for(Preference::Peers)
-    }
-
-    /// Like [`Self::wait_for_cluster`], for a command about copies or the ledger. That uses a
-    /// temporary cluster only if the user names it, or if the machine has no other ledger.
-    pub fn wait_for_ledger(&self) -> Result<Cluster, DiscoveryError> {
-        let cluster = self.wait_for(Preference::Ledger)?;
-        if self.configured.is_some() || !cluster.best().is_some_and(|best| best.temporary) {
-            return Ok(cluster);
-        }
-        match OwnNode::not_running() {
-            OwnNode::Stopped(WayBack::StartService(package)) if package.nodes.is_empty() => {
-                Ok(cluster)
-            }
-            advice @ OwnNode::Stopped(_) => Err(DiscoveryError::OnlyTrialRuns { advice }),
-            _ => Ok(cluster),
-        }
-    }
-
-    fn wait_for(&self, preference: Preference) -> Result<Cluster, DiscoveryError> {
+    /// Like [`Self::reach`], but waits briefly for a node that is starting on this host, and for a
+    /// slow link to a configured server. `choice` is the first one for this `purpose`.
+    pub fn wait_for(&self, purpose: Purpose, choice: Choice) -> Result<Cluster, DiscoveryError> {
         let started = clock::now();
-        let mut cluster = self.discover_with(preference, STATUS_TIMEOUT);
+        let mut cluster = self.reach(choice, STATUS_TIMEOUT);
         while !cluster.is_reachable() && started.elapsed() < STARTUP_TIMEOUT {
-            let is_slow = self.configured.is_some()
+            let is_slow = matches!(cluster.origin, SeedOrigin::Named)
                 && cluster.failures.iter().any(|(_, error)| error.is_timeout());
             if !is_slow && !local_node::is_any_started() {
                 break;
             }
             sleep_blocking(STARTUP_POLL);
-            cluster = self.discover_with(preference, STARTUP_TIMEOUT);
+            cluster = self.reach(self.choose(purpose)?, STARTUP_TIMEOUT);
         }
         let is_only_rejected = cluster.is_reachable() && cluster.nodes.is_empty();
         if is_only_rejected {
@@ -124,19 +126,26 @@ impl SeedServers {
         Ok(cluster)
     }
 
-    /// Returns the cluster of one `node` of this user, which has announced itself.
-    pub fn only(&self, node: &LocalNode) -> Option<Cluster> {
-        let seeds = self.for_nodes(&[node])?;
+    /// Returns the cluster of one `node` of this user, which has announced itself. It must be that
+    /// of `choice`.
+    pub fn only(&self, node: &LocalNode, choice: Choice) -> Option<Cluster> {
+        let seeds = self.for_nodes(&[node])?.in_cluster(choice.ledger.cluster);
         let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, STATUS_TIMEOUT, |_| true);
-        Some(Cluster { local_nodes: vec![node.clone()].into(), ..cluster })
+        Some(Cluster {
+            local_nodes: vec![node.clone()].into(),
+            choice: Arc::new(choice),
+            ..cluster
+        })
     }
 
     /// Returns the configured seeds or the fallback ports, without contacting them.
     pub fn unverified(&self) -> Servers {
-        self.with_credentials(self.configured.clone().unwrap_or_else(|| {
-            let fallback: Servers = FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
-            fallback.told_by(Provenance::Hearsay)
-        }))
+        self.configured.clone().map_or_else(|| self.fallback(), |it| self.with_credentials(it))
+    }
+
+    fn fallback(&self) -> Servers {
+        let fallback: Servers = FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
+        self.with_credentials(fallback.told_by(Provenance::Hearsay))
     }
 
     fn with_credentials(&self, servers: Servers) -> Servers {
@@ -146,13 +155,14 @@ impl SeedServers {
     /// Returns `nodes` as seeds. All run on this host, and either all or none are the user's own.
     pub fn for_nodes(&self, nodes: &[&LocalNode]) -> Option<Servers> {
         let addresses = nodes.iter().map(|node| &node.address);
+        let roots = roots_of(nodes.iter().map(|node| (&node.certificate, &node.ca)));
         if nodes.first()?.is_trusted {
             let servers = Servers::new(nodes.iter().filter_map(|node| Server::of_own(node)));
-            Some(self.with_credentials(servers.ok()?).with_roots(roots_of(nodes)))
+            Some(self.with_credentials(servers.ok()?).with_roots(roots))
         } else if self.roots.is_some() {
             self.seeds_at(addresses, None, Provenance::Hearsay)
         } else {
-            self.seeds_at(addresses, roots_of(nodes), Provenance::Stranger)
+            self.seeds_at(addresses, roots, Provenance::Stranger)
         }
     }
 
@@ -168,42 +178,44 @@ impl SeedServers {
         Some(self.with_credentials(servers).with_roots(roots).told_by(provenance))
     }
 
-    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then those of the
-    /// `preference`, and then nodes that have peers.
-    fn via_local_nodes(&self, preference: Preference, timeout: Duration) -> Option<Cluster> {
-        let all = local_node::running();
-        let rank = |node: &LocalNode| {
-            let is_unwanted = preference == Preference::Ledger && node.is_temporary;
-            (node.is_trusted, !is_unwanted, node.is_trusted && !node.peers.is_empty())
-        };
-        let nodes = all.iter().max_set_by_key(|node| rank(node));
-        let seeds = self.for_nodes(&nodes)?;
-        let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, timeout, |_| true);
-        Some(Cluster { local_nodes: all.into(), ..cluster })
+    /// Returns a node of `ledger` that has peers on other machines, and those peers.
+    fn saved_peers<'a>(&self, ledger: &'a KnownLedger) -> Option<(&'a LedgerNode, Servers)> {
+        let node = ledger.nodes.iter().find(|node| node.has_network_peers())?;
+        let roots = roots_of([(&node.certificate, &node.ca)].into_iter());
+        Some((node, self.seeds_at(&node.peers, roots, Provenance::Hearsay)?))
+    }
+
+    /// Returns true if something at a saved peer's address responds as a node of `ledger` would.
+    fn peers_respond(&self, ledger: &KnownLedger) -> bool {
+        let peers = self.saved_peers(ledger).map(|(_, peers)| peers);
+        fetch_statuses(peers, STATUS_TIMEOUT).iter().any(|(_, response)| match response {
+            Ok(status) => status.cluster_uuid == ledger.cluster,
+            Err(error) => error.is_access_denied(),
+        })
     }
 
     /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is
     /// still a member.
-    fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
-        let node = remembered::last_saved()?;
-        let peers = self.seeds_at(&node.peers, roots_of(&[&node]), Provenance::Hearsay)?;
-        let cluster = if peers.iter().all(Server::is_trusted) {
-            let accept = |status: &ClusterStatus| has_member(status, &node);
-            Cluster::query(peers, SeedOrigin::LocalNode, timeout, accept)
-        } else {
-            let own = self.seeds_at([&node.address], None, Provenance::Hearsay)?;
-            Cluster::new(own, SeedOrigin::StoppedNode(Box::new(node.clone())))
-        };
-        // An existing data directory suggests that the cluster is still in use. Return it even if
-        // no peer responds, so that the command reports an outage.
-        (cluster.is_reachable() || node.data_dir.exists()).then_some(cluster)
+    fn via_saved_peers(&self, ledger: &KnownLedger, timeout: Duration) -> Option<Cluster> {
+        let (node, peers) = self.saved_peers(ledger)?;
+        // A cluster whose data here is deleted may have been given up.
+        if ledger.is_gone() && !self.peers_respond(ledger) {
+            return None;
+        }
+        if peers.iter().all(Server::is_trusted) {
+            let seeds = peers.in_cluster(ledger.cluster);
+            let accept = |status: &_| has_member(status, ledger.cluster, &node.advertise);
+            return Some(Cluster::query(seeds, SeedOrigin::LocalNode, timeout, accept));
+        }
+        let own = self.seeds_at([&node.advertise], None, Provenance::Hearsay)?;
+        Some(Cluster::new(own, SeedOrigin::StoppedNode(Box::new(node.clone()))))
     }
 
     /// Tries the default ports, and selects the cluster of the first node that responds.
     fn via_fallback(&self, timeout: Duration) -> Cluster {
         let mut first = None;
         let mut cluster =
-            Cluster::query(self.unverified(), SeedOrigin::DefaultPorts, timeout, |status| {
+            Cluster::query(self.fallback(), SeedOrigin::DefaultPorts, timeout, |status| {
                 *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
             });
         let members = cluster.unreachable().filter_map(|node| cluster.address(node)).collect_vec();
@@ -219,14 +231,17 @@ impl SeedServers {
     }
 }
 
-/// Returns the certificates and CAs of those `nodes` that serve HTTPS, or `None` if none does.
-fn roots_of(nodes: &[&LocalNode]) -> Option<RootCerts> {
-    let certificates = nodes.iter().filter_map(|node| node.certificate.clone()).collect_vec();
-    if certificates.is_empty() {
+/// Returns the roots for some nodes, of which each has its certificate and its CA. Returns `None` if
+/// none of them serves HTTPS.
+fn roots_of<'a>(
+    nodes: impl Iterator<Item = (&'a Option<Vec<u8>>, &'a Option<PathBuf>)>,
+) -> Option<RootCerts> {
+    let (certificates, authorities): (Vec<_>, Vec<_>) = nodes.unzip();
+    if certificates.iter().all(|certificate| certificate.is_none()) {
         return None;
     }
-    let mut roots = RootCerts::pinned(certificates);
-    for ca in nodes.iter().filter_map(|node| node.ca.as_deref()).filter(|ca| ca.is_file()) {
+    let mut roots = RootCerts::pinned(certificates.into_iter().flatten().cloned());
+    for ca in authorities.into_iter().flatten().filter(|ca| ca.is_file()) {
         // Ignore an unreadable file. A request to another member then fails, and suggests --ca.
         roots.extend(RootCerts::read(ca).unwrap_or_default());
     }

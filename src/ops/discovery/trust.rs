@@ -2,6 +2,7 @@
 
 use itertools::Itertools as _;
 use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_config::ledger::WayBack;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::local_node::{LocalNode, ProcessKind};
 
@@ -17,11 +18,11 @@ impl Cluster {
         let members = self.members();
         let trusted = members.with_list(members.iter().filter(|it| it.is_trusted()).cloned());
         let not_own = || DiscoveryError::NotOwnNode { server: members.nth(0).to_string() };
-        trusted.ok_or_else(|| self.blame_own_node(not_own()))
+        trusted.ok_or_else(|| self.explain_missing_socket(not_own()))
     }
 
     /// Returns `error`, unless the cause is an own node to which nothing private can be sent.
-    pub(crate) fn blame_own_node(&self, error: DiscoveryError) -> DiscoveryError {
+    pub(crate) fn explain_missing_socket(&self, error: DiscoveryError) -> DiscoveryError {
         let lacks_socket = |node: &&LocalNode| {
             node.is_trusted
                 && node.kind != ProcessKind::Unidentified
@@ -29,8 +30,18 @@ impl Cluster {
                 && self.contacted().any(|server| server.address() == node.address)
         };
         let Some(node) = self.local_nodes().iter().find(lacks_socket) else { return error };
-        let restart = Step::Restart(NodeRef { name: node.name.clone(), dir: Some(node.data_dir.clone()) });
-        DiscoveryError::NoSocket { advice: restart.describe(node.runner) }
+        let advice = match self.choice.way_back.clone() {
+            Some(WayBack::StartLocal(nodes, dir)) => {
+                let stop = Step::Stop(NodeRef::in_dir(&dir)).describe(node.runner);
+                format!("{stop}, and then {}", Step::StartLocal(nodes, dir).describe(node.runner))
+            }
+            Some(_) | None => {
+                let node_ref =
+                    NodeRef { name: node.name.clone(), dir: Some(node.data_dir.clone()) };
+                Step::Restart(node_ref).describe(node.runner)
+            }
+        };
+        DiscoveryError::NoSocket { advice }
     }
 
     /// Returns the trusted servers for records and keys.
@@ -54,7 +65,8 @@ impl Cluster {
     pub fn admin_servers(&self) -> Result<Servers, DiscoveryError> {
         let relays = self.relays();
         if relays.is_empty() {
-            self.trusted().map_err(|_| self.blame_own_node(DiscoveryError::NoAdminToken))?;
+            self.trusted()
+                .map_err(|_| self.explain_missing_socket(DiscoveryError::NoAdminToken))?;
         }
         let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
         let servers = self.members().filter_or_all(|it| self.is_source(it) || is_relay(it));
@@ -201,7 +213,11 @@ impl Cluster {
             // this host.
             let listed = self.server_at(&node.advertise)?;
             let is_here = listed.is_on_this_machine();
-            if is_here && has_member(self.best()?, node) { Some((listed, token)) } else { None }
+            if is_here && has_member(self.best()?, node.cluster, &node.advertise) {
+                Some((listed, token))
+            } else {
+                None
+            }
         };
         let candidates: Vec<_> = self.local_nodes().iter().filter_map(candidate).collect();
         let mut responses: Vec<(Server, StatusResult)> = Vec::new();

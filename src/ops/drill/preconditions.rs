@@ -68,7 +68,7 @@ impl Cluster {
         }
         let relays = self.relays();
         if relays.is_empty() && self.responders().all(|it| self.seeds.token_for(it).is_none()) {
-            return Err(self.blame_own_node(DiscoveryError::NoAdminToken));
+            return Err(self.explain_missing_socket(DiscoveryError::NoAdminToken));
         }
         // Prefer a node's own address, because a seed may be a load balancer.
         let own = healthy.iter().filter_map(|node| self.address(node));

@@ -361,8 +361,6 @@ impl Fleet {
         if self.is_temporary() {
             command.arg("--temporary");
         }
-        // Otherwise the machine would remember these nodes as the user's.
-        command.env("XDG_STATE_HOME", self.temp_dir.path());
         match self.config.kind {
             FleetKind::Private => command.arg("--unannounced").current_dir(&self.dir),
             FleetKind::Shared { .. } => command.args(["--supervise", "--exit-with-parent"]),

@@ -21,9 +21,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::advice::{PACKAGE_HOME, Runner};
-use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
-use stegcluster_api::machine::is_loopback_host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
@@ -59,8 +57,8 @@ pub struct LocalNode {
     pub advertise: String,
     /// The client addresses of the other nodes.
     pub peers: Vec<String>,
-    /// Only in the state directory.
-    pub membership: Option<RememberedMembership>,
+    /// `None` until the node has opened its data, and belongs to a cluster.
+    pub cluster: Option<ClusterUuid>,
     /// The absolute path of the data directory.
     pub data_dir: PathBuf,
     /// The certificate of the client port in DER form, if it serves HTTPS.
@@ -88,7 +86,7 @@ pub struct LocalNode {
     pub runner: Runner,
     /// The node's name.
     pub name: Option<NodeName>,
-    /// Where the node listens for its peers. Not in the state directory.
+    /// Where the node listens for its peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raft_listen: Option<SocketAddr>,
     /// Where the node keeps a copy of its log.
@@ -120,20 +118,6 @@ impl LocalNode {
     pub fn is_in(&self, dir: &Path) -> bool {
         real_path(&self.data_dir) == real_path(dir)
     }
-
-    /// Returns true if the node has a peer that is not on loopback.
-    pub fn has_network_peers(&self) -> bool {
-        !self.peers.iter().all(|peer| is_loopback_host(&split_addr(peer).0))
-    }
-}
-
-/// What a machine remembers of its node's cluster, apart from the data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RememberedMembership {
-    /// The name of this machine's node.
-    pub id: NodeName,
-    /// The cluster that the node belonged to.
-    pub cluster: ClusterUuid,
 }
 
 /// Where the sockets of the nodes are.
@@ -466,7 +450,9 @@ mod tests {
             queued.push(stream);
         }
         let names = [&*own_name, &*other_name].into();
-        assert!(connect_all(&SocketNamespace::Abstract(ANNOUNCEMENTS), names, is_own).await.is_empty());
+        assert!(
+            connect_all(&SocketNamespace::Abstract(ANNOUNCEMENTS), names, is_own).await.is_empty()
+        );
     }
 
     #[test]

@@ -122,7 +122,7 @@ pub(super) fn check_cluster(context: &ServerState, head: &Parts) -> Result<(), H
     match context.service.status().cluster_uuid {
         Some(own) if own == meant => Ok(()),
         Some(_) => Err(HttpError::OtherCluster),
-        // This node may yet get into any cluster. Until then, it only says how it is.
+        // This node may yet get into any cluster. Until then, it serves only its status.
         None if required_role(&head.method, head.uri.path()) > Some(Role::Monitor) => {
             Err(NotReady::Joining.into())
         }

@@ -110,6 +110,7 @@ fn router_with_access(
         info: crate::service::NodeSettings::default(),
         secret: Keyring::default(),
         has_tls: false,
+        on_copy: Arc::new(|| {}),
     });
     make_service(service, pause.clone(), access, exposure)(local_caller())
 }

@@ -287,7 +287,12 @@ impl From<MembersError> for AdminError {
 
 impl AdminExecutor {
     /// Creates an executor with no active faults.
-    pub fn new(replica: Replica, scrubber: Scrubber, pause: PauseGate, restart: RestartRequest) -> Self {
+    pub fn new(
+        replica: Replica,
+        scrubber: Scrubber,
+        pause: PauseGate,
+        restart: RestartRequest,
+    ) -> Self {
         Self { replica, scrubber, pause, restart, superseded: Default::default() }
     }
 

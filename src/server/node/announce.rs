@@ -7,15 +7,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{getegid, geteuid};
 use stegcluster_api::advice::{PACKAGE_HOME, Runner};
-use stegcluster_api::ident::ClusterUuid;
-use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_config::{Contact, Lifetime, ServeConfig, Start, remembered};
+use stegcluster_config::{Lifetime, ServeConfig};
 use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
 use stegcluster_platform::local_node::http_socket::SocketKey;
-use stegcluster_platform::local_node::{
-    self, LocalNode, ProcessKind, RememberedMembership, announced,
-};
+use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::observe::log;
 
 const GROUP_READABLE_MODE: u32 = 0o640;
@@ -46,66 +42,14 @@ pub fn share_token_with_group(config: &ServeConfig) {
     }
 }
 
-/// Tells the commands that the client port now has this DER `certificate`. They then no longer
-/// trust the earlier one, also while this node is down. Blocks on the disk.
-pub fn announce_certificate(certificate: Vec<u8>) {
-    let certificate = Some(certificate);
-    if std::mem::replace(&mut announced().certificate, certificate.clone()) == certificate {
-        return;
-    }
-    let data_dir = announced().data_dir.clone();
-    for (file, node) in UserDirs::of_this_process().remembered() {
-        if node.is_in(&data_dir) {
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            remembered::save(&name, &LocalNode { certificate: certificate.clone(), ..node });
-        }
-    }
-}
-
-/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks
-/// on the disk.
-pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
-    if config.start == Start::Isolated {
-        return;
-    }
-    announced().advertise.clone_from(&own.http_addr);
-    let membership = Some(RememberedMembership { id: config.id.clone(), cluster });
-    let is_this = |node: &LocalNode| node.membership == membership && node.is_in(&config.data_dir);
-    let file = format!("{cluster}-{}.json", config.id);
-    match config.lifetime {
-        Lifetime::Lasting => {}
-        Lifetime::Temporary => return,
-        Lifetime::OnDemand => {
-            // It must not replace the addresses at which `serve` runs this node. But the newest
-            // file tells which ledger ran last.
-            let known = UserDirs::of_this_process().remembered();
-            match known.iter().position(|(_, node)| is_this(node)) {
-                Some(0) => return,
-                Some(index) => return remembered::save(&file, &known[index].1),
-                None => {}
-            }
-        }
-    }
-    let node = LocalNode {
-        advertise: own.http_addr.clone(),
-        peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
-        membership,
-        ..describe(config)
-    };
-    remembered::save(&file, &node);
-    let is_superseded =
-        |it: &LocalNode| it.is_in(&node.data_dir) && it.membership != node.membership;
-    // Ignore the error: another node that starts now may have been faster.
-    let _ = remembered::forget(|it| is_superseded(it) || remembered::is_discarded(it));
-}
-
 /// Returns the key of the node's socket for HTTP, unless a certificate tells its commands who
 /// responds. Blocks on the disk.
 pub fn socket_key(config: &ServeConfig) -> Option<SocketKey> {
     config.tls.is_none().then(|| SocketKey::of(&config.data_dir))
 }
 
-fn describe(config: &ServeConfig) -> LocalNode {
+/// Returns what the node with `config` tells the commands when it starts. Blocks on the disk.
+pub fn describe(config: &ServeConfig) -> LocalNode {
     let tls = config.tls.as_ref();
     LocalNode {
         address: local_address(config).to_string(),

@@ -11,6 +11,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_platform::rt::ClientRt;
 
+use super::registration::Registration;
 use crate::scheduler::Scheduler;
 
 /// New records are collected for this long, and then indexed together.
@@ -19,18 +20,32 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(200);
 const MEMORY_SHARE_WARNED: f64 = 0.25;
 const WARNING: &str = "index memory";
 
-/// Indexes the records as `replica` applies them, on the blocking threads of `rt`.
-pub async fn run(indexer: Indexer, replica: Replica, scheduler: Arc<Scheduler>, rt: ClientRt) {
+/// Indexes the records as `replica` applies them, on the blocking threads of `rt`. Tells
+/// `registration` of the first copy.
+pub async fn run(
+    indexer: Indexer,
+    replica: Replica,
+    scheduler: Arc<Scheduler>,
+    registration: Registration,
+    rt: ClientRt,
+) {
+    let mut uninformed = Some(registration);
     let mut views = replica.views.subscribe();
     let ledger = Ledger::new(replica.store());
     let job_bytes = scheduler.jobs.bytes();
     loop {
         let applied = views.borrow().applied;
-        let index_bytes = match catch_up(&indexer, &ledger, &rt).await {
-            Ok(index) => index.bytes(),
+        let index = match catch_up(&indexer, &ledger, &rt).await {
+            Ok(index) => index,
             // A failed store stays failed until the node opens it again.
             Err(cause) => return tracing::warn!(%cause, "cannot update the index of images"),
         };
+        let has_copies = index.watermark_ids().next().is_some();
+        let index_bytes = index.bytes();
+        drop(index);
+        if has_copies && let Some(registration) = uninformed.take() {
+            rt.blocking(move || registration.note_copy()).await;
+        }
         scheduler.jobs.shrink_to(job_bytes.saturating_sub(index_bytes));
         replica.metrics.image_index_bytes.set(index_bytes as i64);
         if index_bytes as f64 > MEMORY_SHARE_WARNED * job_bytes as f64 {

@@ -14,6 +14,7 @@ pub mod preflight;
 mod readiness;
 mod recent_check;
 pub mod recovery;
+mod registration;
 pub mod restart;
 mod rules;
 mod runtimes;
@@ -37,6 +38,7 @@ pub use announce::announce;
 use bytes::Bytes;
 use old_data::OldDataError;
 use recovery::{missing_files, rejoin};
+use registration::Registration;
 use restart::{RestartMethod, RestartRequest};
 use rules::{CorruptionResponse, Redundancy, Teardown};
 use runtimes::Runtimes;
@@ -127,6 +129,7 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
         .map_err(|error| ServeError::Signals(error.to_string()))?;
     let cover = read_cover(&config)?;
     upgrade_data_dir(&config)?;
+    registration::prepare_file(&config);
     let stored = inspect(&config.data_dir);
     if let Some(cause) = check_corruption(&config, &stored).map_err(NodeError::from)?
         && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
@@ -316,6 +319,7 @@ fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
 /// A node whose files and ports are open, but which does not serve yet.
 struct Node {
     replica: Replica,
+    registration: Registration,
     runtimes: Runtimes,
     /// `None` for an isolated node.
     raft_listener: Option<TcpListener>,
@@ -402,6 +406,7 @@ impl Node {
         let scheduler = Scheduler::start(limits, &runtimes.client, metrics, backlog)
             .map_err(|error| after_store(NodeError::Runtime(error)))?;
         let node = Self {
+            registration: Registration::new(replica.clone()),
             replica,
             runtimes,
             raft_listener,
@@ -427,9 +432,11 @@ impl Node {
         let credentials = self.credentials.clone();
         let publisher =
             StatusPublisher::new(replica.clone(), stats.clone(), pause.clone(), credentials);
-        let reload = self.credentials.clone().reload_loop(replica.clone());
+        let registration = self.registration.clone();
+        let reload = self.credentials.clone().reload_loop(replica.clone(), registration.clone());
         replica.rt.spawn_until_stop("credentials", reload);
-        replica.rt.spawn_until_stop("settings", saved_settings::keep_current(replica.clone()));
+        let saving = saved_settings::keep_current(replica.clone(), registration.clone());
+        replica.rt.spawn_until_stop("settings", saving);
         replica.rt.spawn_until_stop("old data", old_data::delete_copy_later(replica.clone()));
         replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
@@ -442,8 +449,12 @@ impl Node {
 
         let scrubber = Scrubber::new(replica.clone(), self.references.clone());
         scrubber.start(&mut routes);
-        let executor =
-            admin::AdminExecutor::new(replica.clone(), scrubber.clone(), pause.clone(), restart.clone());
+        let executor = admin::AdminExecutor::new(
+            replica.clone(),
+            scrubber.clone(),
+            pause.clone(),
+            restart.clone(),
+        );
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
@@ -463,8 +474,9 @@ impl Node {
         }
 
         if config.lifetime == Lifetime::OnDemand && result.is_ok() {
-            // This node may never run long enough for its background task. After a timeout, its
-            // next stop tries again.
+            // This node may never run long enough for its background tasks.
+            replica.rt.blocking(move || registration.publish()).await;
+            // After a timeout, its next stop tries again.
             let scrubbing = tokio::time::timeout(limits::SCRUB_TIMEOUT, scrubber.scrub());
             let _ = liveness::delay_stop(scrubbing).await;
         }
@@ -505,9 +517,11 @@ impl Node {
                 indexer.clone(),
                 self.replica.clone(),
                 Arc::clone(&self.scheduler),
+                self.registration.clone(),
                 client_rt.clone(),
             ),
         );
+        let registration = self.registration.clone();
         let service = Service::new(ServiceDeps {
             rt: client_rt.clone(),
             node: config.id.clone(),
@@ -541,6 +555,7 @@ impl Node {
             },
             secret: self.credentials.secret.clone(),
             has_tls: config.tls.is_some(),
+            on_copy: Arc::new(move || registration.note_copy()),
         });
         let clients = client_limits(config, &self.runtimes);
         let stop = client_rt.token().child_token();
@@ -562,6 +577,8 @@ impl Node {
             // waiting on this one.
             let has_leader = views.wait_for(|view| view.is_committing());
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
+            // A command that finds the port open must also find the new current ledger.
+            rt.blocking(move || self.registration.publish()).await;
             let tcp = match port.map(ReservedPort::listen).transpose() {
                 Ok(tcp) => tcp,
                 // Sending fails if the node is already stopping.

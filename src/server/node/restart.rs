@@ -7,13 +7,13 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::process::Signal;
 use stegcluster_api::shell_word;
-use stegcluster_config::resolve::CONFIG_VARIABLE;
-use stegcluster_config::resolve::RESTART_VARIABLE;
+use stegcluster_config::resolve::{CONFIG_VARIABLE, DATA_DIR_VARIABLE, RESTART_VARIABLE};
 use stegcluster_config::settings;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::executable;
@@ -97,7 +97,18 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
     stegcluster_platform::observe::log::flush();
     let variables = [(INHERITED_TOKEN_VARIABLE, local_token()), (RESTART_VARIABLE, "1")];
-    executable::command().envs(variables).args(arguments).exec()
+    same_node().envs(variables).args(arguments).exec()
+}
+
+/// Returns a command that runs this binary for the data directory that this process has announced.
+/// Another ledger may be the current one by now.
+pub fn same_node() -> Command {
+    let mut command = executable::command();
+    let data_dir = announced().data_dir.clone();
+    if !data_dir.as_os_str().is_empty() {
+        command.env(DATA_DIR_VARIABLE, data_dir);
+    }
+    command
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! Saves where this member and its peers are.
 //!
-//! The node reads that from its data directory at its next start. Commands read it
-//! from the user's state directory while the node is down.
+//! The node reads that from its data directory at its next start. Commands get it through
+//! `registration`.
 
 use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_config::Contact;
 use stegcluster_config::saved::{SavedMember, SavedSettings};
+use stegcluster_config::{Contact, Lifetime};
+
+use super::registration::Registration;
 
 const WARNING: &str = "settings";
 
@@ -20,7 +22,7 @@ struct MemberAddresses {
 }
 
 /// Saves the addresses whenever they change, until the node stops.
-pub async fn keep_current(replica: Replica) {
+pub async fn keep_current(replica: Replica, registration: Registration) {
     let mut views = replica.views.subscribe();
     let mut saved = None;
     loop {
@@ -31,7 +33,8 @@ pub async fn keep_current(replica: Replica) {
         {
             saved = addresses;
             let shared = replica.clone();
-            replica.rt.blocking(move || save(&shared, current)).await;
+            let registration = registration.clone();
+            replica.rt.blocking(move || save(&shared, &registration, current)).await;
         }
         if views.changed().await.is_err() {
             return;
@@ -66,15 +69,17 @@ fn addresses(replica: &Replica, view: &LeaderView) -> Option<MemberAddresses> {
 }
 
 /// Blocks on the disk.
-fn save(replica: &Replica, MemberAddresses { own, peers }: MemberAddresses) {
+fn save(replica: &Replica, registration: &Registration, addresses: MemberAddresses) {
+    let MemberAddresses { own, peers } = addresses;
+    let peer_addresses = peers.iter().map(|peer| peer.http_addr.clone()).collect();
     let config = &replica.config;
+    if config.lifetime != Lifetime::OnDemand {
+        registration.set_addresses(own.http_addr.clone(), peer_addresses);
+    }
     if config.has_raft_port() {
-        let member = SavedMember::new(config, &own.http_addr, peers.clone());
+        let member = SavedMember::new(config, &own.http_addr, peers);
         let failure = SavedSettings::save(replica.datadir(), config, Some(member)).err();
         let warning = failure.map(|error| format!("{error}; the next start may need --join"));
         replica.warnings.update(WARNING, warning);
-    }
-    if let Some(cluster) = replica.datadir().identity().cluster_uuid {
-        super::announce::remember(config, cluster, &own, &peers);
     }
 }

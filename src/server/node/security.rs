@@ -17,6 +17,8 @@ use stegcluster_platform::auth::{
 
 use super::old_data;
 
+use super::registration::Registration;
+
 /// How often to check whether the certificate or the secret has changed. The files are small, and
 /// a separate thread reads them.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -138,12 +140,14 @@ impl NodeCredentials {
     }
 
     /// Applies the operator's changes to the secret and the certificate, until the node stops.
-    pub async fn reload_loop(self, replica: Replica) {
+    pub async fn reload_loop(self, replica: Replica, registration: Registration) {
         loop {
             let failure = self.reload_secret(&replica).await.err();
             replica.warnings.update(SECRET_WARNING, failure.map(|error| error.to_string()));
             if let Some(tls) = self.tls.clone() {
-                let warning = replica.rt.blocking(move || reload_certificate(&tls)).await;
+                let registration = registration.clone();
+                let reload = move || reload_certificate(&tls, &registration);
+                let warning = replica.rt.blocking(reload).await;
                 replica.warnings.update(CERTIFICATE_WARNING, warning);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -172,9 +176,9 @@ impl NodeCredentials {
 }
 
 /// Reloads the certificate, and returns a warning about its files. Blocks on the disk.
-fn reload_certificate(tls: &Tls) -> Option<String> {
+fn reload_certificate(tls: &Tls, registration: &Registration) -> Option<String> {
     let reloaded = tls.reload();
-    super::announce::announce_certificate(tls.certificate());
+    registration.set_certificate(tls.certificate());
     match reloaded {
         Ok(true) => tracing::info!("reloaded the certificate; new connections use it"),
         Ok(false) => {}

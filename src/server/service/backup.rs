@@ -116,8 +116,12 @@ impl Service {
             ledger.repeat_erasures(&mut records).map(|()| records)
         };
         let records = self.blocking(prepare).await?;
+        let has_copies = records.iter().any(|record| record.mark.is_some());
         let commands = records.into_iter().map(|record| Command::Restore { record });
         let outcomes = self.propose(commands.collect()).await?;
+        if has_copies {
+            self.note_copy().await;
+        }
         let head = self.read(Consistency::Stale, |ledger| ledger.head()).await?.hash;
         let mut response = RestoreResponse { head, ..RestoreResponse::default() };
         for (original, outcome) in ids.into_iter().zip(outcomes) {

@@ -132,6 +132,7 @@ impl Service {
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
         self.reject_erased(&record).await?;
+        self.note_copy().await;
         let receipt = self.put(record).await?;
         let WatermarkOutput { mut copy, mut memory, .. } = output;
         if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {

@@ -127,6 +127,8 @@ pub struct ServiceDeps {
     pub secret: Keyring,
     /// True if the client port serves HTTPS.
     pub has_tls: bool,
+    /// Called before the record of a copy is acknowledged. It may block on the disk.
+    pub on_copy: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// How much a response may reveal to its client, on a route that anybody may use.

@@ -1,5 +1,7 @@
 //! Reads and commits records. Reads are linearizable by default.
 
+use std::sync::Arc;
+
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::Record;
@@ -50,6 +52,12 @@ impl Service {
             return Err(ServiceError::IdempotencyConflict { id: expected.id });
         }
         Ok(receipt)
+    }
+
+    /// Makes sure that this ledger, which now has a copy, no longer gives way to another one.
+    pub(super) async fn note_copy(&self) {
+        let on_copy = Arc::clone(&self.deps().on_copy);
+        self.deps().rt.blocking(move || on_copy()).await;
     }
 
     /// Fails in a trial cluster, whose ledger is deleted when it stops. A backup or an erasure would

@@ -165,6 +165,7 @@ impl TestService {
             info: super::NodeSettings::default(),
             secret: Keyring::configured(ClusterSecret::from_bytes(&[b's'; 64]).unwrap()),
             has_tls: false,
+            on_copy: Arc::new(|| {}),
         });
         Self { service, ledger, status, _operations: operations, rt, _data_dir: data_dir }
     }

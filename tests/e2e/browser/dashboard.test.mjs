@@ -1844,6 +1844,30 @@ test("a page without the node's token says how to get it, and keeps its form and
   }
 });
 
+test("a page marks nothing on another cluster that takes its node's port", async (context) => {
+  const cluster = await Cluster.start(1);
+  context.after(() => cluster.stop());
+  await cluster.healthy("n1");
+  await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
+    await page.setInputFiles("#mark-image input", png);
+    await page.fill("#mark-names", "anna");
+    await page.click("#mark-form [type=submit]");
+    await page.waitForSelector("#mark-figure");
+
+    await cluster.kill("n1");
+    await rm(path.join(cluster.dir, "n1"), { recursive: true });
+    cluster.run("n1");
+    await cluster.healthy("n1");
+    await textIs(page, "#banner", /^Another cluster now responds at this address/);
+    await page.fill("#mark-names", "bob");
+    const refused = page.waitForResponse((response) => response.request().method() === "POST" && response.status() === 421);
+    await page.click("#mark-form [type=submit]");
+    await refused;
+    const listed = await fetchAsOwner(`${cluster.url("n1")}/api/v1/records`);
+    assert.deepEqual((await listed.json()).records, []);
+  });
+});
+
 test("a node with tokens requires one, and each token allows its role", async () => {
   const [monitor, embedder] = ["m".repeat(43), "e".repeat(43)];
   const dir = await mkdtemp(path.join(tmpdir(), "stegcluster-tokens-"));

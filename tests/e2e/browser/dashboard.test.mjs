@@ -1716,6 +1716,10 @@ describe("batches and formats", () => {
       execFileSync(process.env.STEGCLUSTER, ["start-over", "--data-dir", path.join(cluster.dir, "n1")], { stdio: "pipe" });
       cluster.run("n1");
       await cluster.healthy("n1");
+      await textIs(page, "#banner", /^Another cluster now responds/);
+      await page.reload();
+      await page.setInputFiles("#mark-image input", png);
+      await page.fill("#mark-names", "erika");
       await assertTraceable();
     });
   });
@@ -1859,10 +1863,7 @@ test("a page marks nothing on another cluster that takes its node's port", async
     cluster.run("n1");
     await cluster.healthy("n1");
     await textIs(page, "#banner", /^Another cluster now responds at this address/);
-    await page.fill("#mark-names", "bob");
-    const refused = page.waitForResponse((response) => response.request().method() === "POST" && response.status() === 421);
-    await page.click("#mark-form [type=submit]");
-    await refused;
+    await page.waitForSelector("#mark-form [type=submit]:disabled");
     const listed = await fetchAsOwner(`${cluster.url("n1")}/api/v1/records`);
     assert.deepEqual((await listed.json()).records, []);
   });

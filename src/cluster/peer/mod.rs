@@ -7,6 +7,7 @@
 
 pub mod addresses;
 pub mod body;
+pub mod bulk;
 mod call;
 pub mod envelope;
 pub mod frames;

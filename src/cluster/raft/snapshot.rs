@@ -1,27 +1,20 @@
 //! Sends a snapshot to a follower that is too far behind to catch up from the log.
 //!
 //! The leader streams the ledger in one request: begin with [`send`]. The follower installs it in a
-//! task that outlives the connection: see [`mount`]. Meanwhile it sends a keepalive every second,
-//! so the transfer needs only an idle timeout. It also acknowledges what it has read, so that the
-//! leader can keep the transfer within a [`SendWindow`]. Both are white space before the JSON of
-//! the response.
+//! task that outlives the connection: see [`mount`]. `peer::bulk` paces the transfer.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
-use http_body_util::BodyExt;
+use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
 use openraft::AnyError;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::SnapshotResponse;
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::limits::PEER_BODY_TIMEOUT;
-use stegcluster_platform::clock;
-use stegcluster_platform::net::dial::{self, Body};
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, watch};
@@ -32,24 +25,16 @@ use super::state_machine::{Chunk, IDLE_TIMEOUT, SnapshotActivity, SnapshotData, 
 use super::types::{Snapshot, SnapshotHeader, TypeConfig};
 use crate::detector::LastContact;
 use crate::ledger::export::discard;
+use crate::peer::bulk::{next_chunk, report_progress};
 use crate::peer::link::Link;
-use crate::peer::routes::{Access, Rejection, Routes, streamed};
-use crate::peer::window::SendWindow;
+use crate::peer::routes::{Access, Rejection, Routes};
 
 const SNAPSHOT: &str = "/raft/snapshot";
 
-/// The interval between the follower's keepalives. Shorter in simulation, where ledgers are small.
-const KEEPALIVE_INTERVAL: Duration =
-    Duration::from_millis(if cfg!(feature = "simulation") { 10 } else { 1000 });
 /// The delay after a connection error before querying whether the snapshot was installed.
 const RETRY_INTERVAL: Duration =
     Duration::from_millis(if cfg!(feature = "simulation") { 10 } else { 200 });
 const HEADER_BYTES_MAX: usize = 64 * 1024;
-
-/// The follower sends this byte for every [`BYTES_PER_ACK`] bytes of the ledger that it has read.
-const ACK: u8 = b'\t';
-const BYTES_PER_ACK: usize = 1024;
-const KEEPALIVE: u8 = b' ';
 
 /// The follower's final response. An error explains why the snapshot was not installed.
 type InstallResult = Result<SnapshotResponse<TypeConfig>, String>;
@@ -82,14 +67,12 @@ pub async fn send(
     loop {
         let activity = activity.clone();
         let link = link.refreshed();
-        let pacing = Arc::new(watch::Sender::new(Pacing::default()));
         // A retry has only the header, to learn whether the first attempt was installed.
-        let ledger = ledger.take().unwrap_or_else(|| mpsc::channel(1).1);
-        let body = paced_body(line.clone(), ledger, Arc::downgrade(&pacing));
-        let on_received = |bytes: &[u8]| pacing.send_modify(|pacing| pacing.on_received(bytes));
+        let mut ledger = ledger.take().unwrap_or_else(|| mpsc::channel(1).1);
+        let chunks = stream::poll_fn(move |context| ledger.poll_recv(context)).boxed();
         let on_progress = move || activity.touch();
         let result =
-            link.call_streaming(SNAPSHOT, body, IDLE_TIMEOUT, on_progress, on_received).await;
+            link.call_paced(SNAPSHOT, Some(line.clone()), chunks, IDLE_TIMEOUT, on_progress).await;
         match result {
             Ok(InstallResult::Ok(response)) => return Ok(response),
             Ok(InstallResult::Err(reason)) => {
@@ -100,76 +83,6 @@ pub async fn send(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-/// The leader's account of one snapshot transfer.
-#[derive(Default)]
-struct Pacing {
-    window: SendWindow,
-    /// The follower has read this much, and less than [`BYTES_PER_ACK`] more.
-    acknowledged_bytes: usize,
-    /// The size of all messages that have left the window.
-    retired_bytes: usize,
-}
-
-impl Pacing {
-    fn is_open(&self) -> bool {
-        self.window.is_open()
-    }
-
-    fn on_sent(&mut self, bytes: usize) {
-        self.window.on_sent(bytes, clock::now());
-    }
-
-    fn on_received(&mut self, response: &[u8]) {
-        self.acknowledged_bytes += response.iter().filter(|it| **it == ACK).count() * BYTES_PER_ACK;
-        while let Some(bytes) = self.window.oldest_bytes()
-            && self.retired_bytes + bytes < self.acknowledged_bytes + BYTES_PER_ACK
-        {
-            self.retired_bytes += bytes;
-            self.window.on_acknowledged(clock::now());
-        }
-    }
-}
-
-/// The part of a snapshot that has not been sent yet.
-struct Unsent {
-    chunk: Bytes,
-    ledger: mpsc::Receiver<Chunk>,
-    /// Gone once the request has ended or was cancelled.
-    pacing: Weak<watch::Sender<Pacing>>,
-}
-
-impl Unsent {
-    /// Waits until the window is open, and returns the next bytes.
-    async fn next(&mut self) -> Option<Chunk> {
-        while self.chunk.is_empty() {
-            self.chunk = match self.ledger.recv().await? {
-                Ok(chunk) => chunk,
-                Err(error) => return Some(Err(error)),
-            };
-        }
-        Some(self.take_message().await.ok_or_else(|| io::Error::other("the request has ended")))
-    }
-
-    async fn take_message(&mut self) -> Option<Bytes> {
-        let mut changes = self.pacing.upgrade()?.subscribe();
-        let bytes_max = changes.wait_for(Pacing::is_open).await.ok()?.window.message_bytes_max();
-        let message = self.chunk.split_to(bytes_max.min(self.chunk.len()));
-        self.pacing.upgrade()?.send_modify(|pacing| pacing.on_sent(message.len()));
-        Some(message)
-    }
-}
-
-fn paced_body(
-    line: Bytes,
-    ledger: mpsc::Receiver<Chunk>,
-    pacing: Weak<watch::Sender<Pacing>>,
-) -> Body {
-    let unsent = Unsent { chunk: Bytes::new(), ledger, pacing };
-    let ledger =
-        stream::unfold(unsent, |mut unsent| async { Some((unsent.next().await?, unsent)) });
-    dial::streamed(stream::iter([Ok(line)]).chain(ledger))
 }
 
 impl Consensus {
@@ -211,34 +124,8 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
             });
             task.await.unwrap_or_else(|error| Err(error.to_string()))
         };
-        Ok(streamed(report_progress(installing, reading)))
+        Ok(report_progress(installing, reading))
     });
-}
-
-/// Streams acknowledgements for `read_bytes`, or else a keepalive every [`KEEPALIVE_INTERVAL`],
-/// until `installing` ends. Then streams its result as JSON.
-fn report_progress(
-    installing: impl Future<Output = InstallResult> + Send + 'static,
-    read_bytes: watch::Receiver<usize>,
-) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-    stream::unfold(Some((Box::pin(installing), read_bytes, 0)), |state| async move {
-        let (mut installing, mut read_bytes, acks_sent) = state?;
-        let acks_due = async {
-            let read = read_bytes.wait_for(|bytes| bytes / BYTES_PER_ACK > acks_sent).await.ok()?;
-            Some(*read / BYTES_PER_ACK - acks_sent)
-        };
-        let acks = tokio::select! {
-            biased;
-            result = &mut installing => {
-                let json = serde_json::to_vec(&result).map_err(io::Error::other);
-                return Some((json.map(Bytes::from), None));
-            }
-            Some(acks) = acks_due => acks,
-            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => 0,
-        };
-        let bytes = if acks == 0 { vec![KEEPALIVE] } else { vec![ACK; acks] };
-        Some((Ok(bytes.into()), Some((installing, read_bytes, acks_sent + acks))))
-    })
 }
 
 /// The part of a snapshot that has not been read yet.
@@ -251,7 +138,7 @@ struct IncomingLedger {
 impl IncomingLedger {
     /// Returns the next bytes. Fails after [`IDLE_TIMEOUT`] if another snapshot has arrived,
     /// because a sender that has lost its power or its address cannot close its connection.
-    /// Otherwise it waits up to [`PEER_BODY_TIMEOUT`], because a sender on a slow link extends its
+    /// Otherwise it waits up to `PEER_BODY_TIMEOUT`, because a sender on a slow link extends its
     /// own timeout.
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let superseded = async {
@@ -343,31 +230,4 @@ async fn read_header(body: &mut Incoming) -> Result<(SnapshotHeader, Bytes), Rej
     let header = serde_json::from_slice(&start[..end])
         .map_err(|error| Rejection::bad_request(format!("the snapshot header: {error}")))?;
     Ok((header, Bytes::from(start.split_off(end + 1))))
-}
-
-async fn next_chunk(body: &mut Incoming) -> io::Result<Option<Bytes>> {
-    // Without this timeout, a stalled sender would keep its connection and its import forever.
-    let frame = tokio::time::timeout(PEER_BODY_TIMEOUT, body.frame()).await;
-    match frame.map_err(|_| io::Error::other("the snapshot stream timed out"))? {
-        None => Ok(None),
-        Some(Ok(frame)) => Ok(Some(frame.into_data().unwrap_or_default())),
-        Some(Err(error)) => {
-            Err(io::Error::other(format!("the connection broke during the snapshot: {error}")))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn window_opens_although_the_last_bytes_are_never_acknowledged() {
-        let mut pacing = Pacing::default();
-        pacing.on_sent(40 * BYTES_PER_ACK + 7);
-        pacing.on_received(&[ACK; 39]);
-        assert!(!pacing.is_open());
-        pacing.on_received(&[ACK]);
-        assert!(pacing.is_open());
-    }
 }

@@ -7,13 +7,18 @@
 
 use std::ops::ControlFlow;
 
+use itertools::Itertools as _;
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::record::Record;
+use stegcluster_types::Digest;
 
 use super::keys;
 use super::keys::range_end;
 use super::query::{Ledger, corrupt_index, get, parse_id};
 use crate::store::{Column, StoreError, try_scan};
+
+/// Most questions about an image's copies end at the first one, so the pages are short.
+const PAGE_RECORDS: usize = 8;
 
 impl Ledger {
     /// Returns up to `limit` records that match `filter`, in descending order of time and then of
@@ -50,15 +55,37 @@ impl Ledger {
             Ok(records)
         })
     }
+
+    /// Returns the records that have `digest` among their [`Record::images`], the newest first.
+    pub fn records_of(&self, digest: Digest) -> impl Iterator<Item = Result<Record, StoreError>> {
+        let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
+        let first = self.list(&filter, None, PAGE_RECORDS);
+        let pages = std::iter::successors(Some(first), move |page| {
+            let last = page.as_ref().ok()?.get(PAGE_RECORDS - 1)?;
+            Some(self.list(&filter, Some(last), PAGE_RECORDS))
+        });
+        pages.flatten_ok()
+    }
+
+    /// Returns the copies whose original has this pixel digest or this SHA-256, the newest first.
+    pub fn copies_of(&self, digest: Digest) -> impl Iterator<Item = Result<Record, StoreError>> {
+        self.records_of(digest).filter_ok(move |record| {
+            record.reference_id().is_some_and(|id| id == digest || record.cover_sha256 == digest)
+        })
+    }
+
+    /// Returns the pixel digest in the newest of [`Self::copies_of`] this `digest`.
+    pub fn recorded_pixel_digest(&self, digest: Digest) -> Result<Option<Digest>, StoreError> {
+        Ok(self.copies_of(digest).next().transpose()?.and_then(|copy| copy.pixel_digest()))
+    }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::Arc;
 
-    use itertools::{Itertools as _, iproduct};
+    use itertools::iproduct;
     use stegcluster_fixtures::records::{child_record, mark_record, record};
-    use stegcluster_types::Digest;
 
     use super::super::Command;
     use super::super::apply::tests::apply_all;

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::record::{Parent, Record, WatermarkId};
 use stegcluster_cluster::ledger::index::ImageIndex;
 use stegcluster_cluster::ledger::query::Ledger;
@@ -22,8 +21,6 @@ use stegcluster_watermark::{
 use super::codecs::WatermarkCodecs;
 use super::{Result, Service};
 
-/// Most questions about an image's copies end at the first one, so the pages are short.
-const PAGE_RECORDS: usize = 8;
 /// The unit of [`Parent::corners`] per pixel.
 const CORNER_STEPS: f64 = 100.0;
 
@@ -76,8 +73,8 @@ impl LedgerCopies {
         sha256: Digest,
         pixel_digest: Digest,
     ) -> Result<BTreeSet<Digest>, StoreError> {
-        let of_pixels = copies_of(&self.ledger, pixel_digest);
-        let copies = copies_of(&self.ledger, sha256).take(1).chain(of_pixels);
+        let of_pixels = self.ledger.copies_of(pixel_digest);
+        let copies = self.ledger.copies_of(sha256).take(1).chain(of_pixels);
         copies.map_ok(|copy| copy.cover_sha256).collect()
     }
 
@@ -152,38 +149,6 @@ impl LedgerCopies {
             parents: mark.parents.iter().map(parent).collect(),
         })
     }
-}
-
-/// Returns the copies whose original has this pixel digest or this SHA-256, the newest first.
-pub(super) fn copies_of(
-    ledger: &Ledger,
-    digest: Digest,
-) -> impl Iterator<Item = Result<Record, StoreError>> {
-    records_of(ledger, digest).filter_ok(move |record| {
-        record.reference_id().is_some_and(|id| id == digest || record.cover_sha256 == digest)
-    })
-}
-
-/// Returns the records that have `digest` among their [`Record::images`], the newest first.
-pub(super) fn records_of(
-    ledger: &Ledger,
-    digest: Digest,
-) -> impl Iterator<Item = Result<Record, StoreError>> {
-    let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
-    let first = ledger.list(&filter, None, PAGE_RECORDS);
-    let pages = std::iter::successors(Some(first), move |page| {
-        let last = page.as_ref().ok()?.get(PAGE_RECORDS - 1)?;
-        Some(ledger.list(&filter, Some(last), PAGE_RECORDS))
-    });
-    pages.flatten_ok()
-}
-
-/// Returns the pixel digest in the newest of [`copies_of`] this `digest`.
-pub(super) fn recorded_pixel_digest(
-    ledger: &Ledger,
-    digest: Digest,
-) -> Result<Option<Digest>, StoreError> {
-    Ok(copies_of(ledger, digest).next().transpose()?.and_then(|copy| copy.pixel_digest()))
 }
 
 impl CopyIndex for LedgerCopies {

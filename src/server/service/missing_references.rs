@@ -9,7 +9,7 @@ use stegcluster_api::trace::{DetectionMode, REFERENCE_ELSEWHERE, TraceResponse};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_types::{Digest, Warning};
 
-use super::copies::{LedgerCopies, copies_of};
+use super::copies::LedgerCopies;
 use super::references::{current_id, has_recipient};
 use crate::references::ReferenceStore;
 
@@ -45,7 +45,7 @@ impl MissingReferences {
             let leads = leads.filter_map(|lead| Some(lead.record.as_ref()?.record.cover_sha256));
             let files = blind.map(|image| image.original_sha256).chain(leads).unique();
             let files = files.filter(|file| !searched.contains(file));
-            let copies = files.flat_map(|file| copies_of(&index.ledger, file).take(COPIES_MAX));
+            let copies = files.flat_map(|file| index.ledger.copies_of(file).take(COPIES_MAX));
             copies.filter_ok(is_missing).try_collect()?
         } else {
             let copies = index.marked_images().into_iter().rev().map(|at| index.ledger.at(at));

@@ -8,7 +8,7 @@ use stegcluster_imaging::ImageError;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{Original, Reference};
 
-use super::copies::{LedgerCopies, recorded_pixel_digest};
+use super::copies::LedgerCopies;
 use super::references::NodeArchive;
 use super::upload::InspectedImage;
 use super::{Result, Service, ServiceError, cost};
@@ -24,7 +24,7 @@ impl OfferedFile {
     /// Returns an original for each marked file that has these pixels.
     pub fn identify(&self, index: &LedgerCopies) -> Result<Vec<KnownOriginal>> {
         let known = |marked_as| {
-            let recorded = recorded_pixel_digest(&index.ledger, marked_as)?;
+            let recorded = index.ledger.recorded_pixel_digest(marked_as)?;
             let other_pixel_digest = recorded.filter(|it| *it != self.pixel_digest);
             Ok(KnownOriginal { upload: Arc::clone(&self.upload), marked_as, other_pixel_digest })
         };

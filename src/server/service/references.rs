@@ -15,7 +15,7 @@ use stegcluster_cluster::store::StoreError;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{Archive, IndexEntry, Reference};
 
-use super::copies::{LedgerCopies, copies_of, recorded_pixel_digest, records_of};
+use super::copies::LedgerCopies;
 use super::{Result, Service};
 use crate::references::{ReferenceError, ReferenceStore};
 
@@ -41,7 +41,7 @@ impl Archive for NodeArchive<'_> {
     }
 
     fn originals_of(&self, id: Digest) -> Result<Vec<Digest>, StoreError> {
-        let files = copies_of(&self.copies.ledger, id).map_ok(|copy| copy.cover_sha256);
+        let files = self.copies.ledger.copies_of(id).map_ok(|copy| copy.cover_sha256);
         files.process_results(|files| files.unique().collect())
     }
 }
@@ -139,7 +139,7 @@ impl Service {
 /// Returns the id under which the reference of an original is stored. `digest` is its SHA-256 or its
 /// pixel digest. The newest copy decides, because an old record has no pixel digest.
 pub(super) fn current_id(ledger: &Ledger, digest: Digest) -> Result<Digest, StoreError> {
-    Ok(recorded_pixel_digest(ledger, digest)?.unwrap_or(digest))
+    Ok(ledger.recorded_pixel_digest(digest)?.unwrap_or(digest))
 }
 
 /// Returns the warning that this node has not kept the reference of an image.
@@ -192,7 +192,7 @@ enum Recipients {
 
 fn recipients(ledger: &Ledger, id: Digest) -> Result<Recipients, StoreError> {
     let mut files = BTreeSet::new();
-    for copy in copies_of(ledger, id) {
+    for copy in ledger.copies_of(id) {
         let copy = copy?;
         if has_recipient(&copy) {
             return Ok(Recipients::Known);
@@ -205,7 +205,7 @@ fn recipients(ledger: &Ledger, id: Digest) -> Result<Recipients, StoreError> {
     // These files may have older copies without a pixel digest, and copies of their copies.
     let mut waiting = Vec::from_iter(files.clone());
     while let Some(file) = waiting.pop() {
-        for record in records_of(ledger, file) {
+        for record in ledger.records_of(file) {
             let record = record?;
             let is_child = record.parents().iter().any(|parent| parent.image == file);
             if (is_child || record.cover_sha256 == file) && has_recipient(&record) {

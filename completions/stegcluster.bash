@@ -150,7 +150,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__backup__subcmd__create)
-            opts="-o -f -h --servers --config --token-file --ca --out --force --stale --cluster-secret-file --json --help"
+            opts="-o -f -h --servers --config --token-file --ca --out --force --stale --no-references --cluster-secret-file --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -103,4 +103,5 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 1Gi}
+          # Every node has the reference of every image, which takes about 300 kB.
+          requests: {storage: 20Gi}

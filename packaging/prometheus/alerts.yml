@@ -51,13 +51,12 @@ groups:
           summary: "{{ $labels.instance }} restarted at least 3 times in 10 minutes"
           description: Its log shows why it exited. A drill also causes this.
       - alert: StegclusterDiskFilling
-        # An empty volume of the Kubernetes manifest has a little less than 1 GiB.
-        expr: stegcluster_disk_free_bytes < 512 * 2^20
+        expr: stegcluster_disk_free_bytes < 2 * 2^30
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free space"
-          description: Free some space. The node exits when its disk is full.
+          description: Free some space. Below 768 MiB, the node adds no references, and it exits when its disk is full.
       - alert: StegclusterClockSkew
         expr: abs(stegcluster_clock_skew_seconds) > 10
         for: 30s

@@ -18,12 +18,12 @@ tests:
       - {eval_time: 5m, alertname: StegclusterSolo, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterElections, exp_alerts: []}
       - {eval_time: 5m, alertname: StegclusterErrors, exp_alerts: []}
-  - name: a load balancer's checks and a new volume of 1 GiB fire no alert
+  - name: a load balancer's checks and a new volume of 20 GiB fire no alert
     interval: 1m
     input_series:
       - {series: 'stegcluster_http_requests_total{instance="n2",route="leaderz",status="503"}', values: "0+12x20"}
       - {series: 'stegcluster_http_requests_total{instance="n2",route="metrics",status="200"}', values: "0+1x20"}
-      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "950000000x20"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "20000000000x20"}
     alert_rule_test:
       - {eval_time: 15m, alertname: StegclusterErrors, exp_alerts: []}
       - {eval_time: 15m, alertname: StegclusterDiskFilling, exp_alerts: []}
@@ -136,8 +136,8 @@ tests:
     input_series:
       - {series: 'stegcluster_start_time_seconds{instance="n1"}', values: "0x12 61 _ 68 76 _ _ 92 stale 103 103 118x20"}
       - {series: 'stegcluster_start_time_seconds{instance="n2"}', values: "0x12 _ 66x30"}
-      - {series: 'stegcluster_disk_free_bytes{instance="n1"}', values: "524288000x40"}
-      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "2000000000x40"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n1"}', values: "1073741824x40"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "3000000000x40"}
       - {series: 'stegcluster_clock_skew_seconds{instance="n1"}', values: "0x12 -31536000x30"}
       - {series: 'stegcluster_clock_skew_seconds{instance="n2"}', values: "0.2x40"}
     alert_rule_test:
@@ -153,8 +153,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
-              summary: n1 has only 500MiB of free space
-              description: Free some space. The node exits when its disk is full.
+              summary: n1 has only 1GiB of free space
+              description: Free some space. Below 768 MiB, the node adds no references, and it exits when its disk is full.
       - eval_time: 3m
         alertname: StegclusterClockSkew
         exp_alerts:

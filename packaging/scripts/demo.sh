@@ -125,10 +125,10 @@ if has_tools cropping jpegtran; then
 else
   run cp photo.press.jpg leak.jpg
 fi
-echo "Only the node that has marked the photo has its reference, so n3 also gets the original."
-run stegcluster trace leak.jpg --original photo.jpg --report leak.html --servers "$n3" | tee "$data/trace"
+run stegcluster trace leak.jpg --report leak.html --servers "$n3" | tee "$data/trace"
 grep -q 'the copy made for press' "$data/trace" || fail "trace did not name press"
 ! grep -q 'legal' "$data/trace" || fail "trace named legal"
+! grep -q -- '--original' "$data/trace" || fail "n3 lacks the reference of the photo"
 
 step "6/6 Kill the leader five times under load"
 echo "The build of 'make demo' is not optimised, and the drill's usual four clients would saturate two"

@@ -189,6 +189,10 @@ pub struct AdminResponse {
     /// reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<String>,
+    /// Only for the removal of a member: the references that no other member has got from it. If it
+    /// did not respond, this counts all that the others lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_references: Option<u64>,
 }
 
 /// A completed leadership transfer.

@@ -1,4 +1,4 @@
-//! What a node tells its dashboard about backups.
+//! What a node tells its own clients about backups.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -22,6 +22,8 @@ pub struct BackupReport {
     pub bytes: u64,
     /// The number of records in the file.
     pub records: u64,
+    /// The number of references in the file.
+    pub references: u64,
     /// The value for `backup verify --head`.
     pub head: String,
     /// The body for `POST /admin/backup/saved`.
@@ -30,4 +32,17 @@ pub struct BackupReport {
     pub needed_secret: Option<String>,
     /// Why the file does not restore everything. `None` if it does.
     pub defect: Option<String>,
+}
+
+/// Response to `POST /admin/backup/references`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreReferencesResponse {
+    /// The references that a node has now. Those of an erased image are skipped, and not counted.
+    pub stored: u64,
+    /// The references that were damaged, or did not decrypt.
+    pub invalid: u64,
+    /// The references that no node could keep.
+    pub refused: u64,
+    /// Why this node could not keep them, as a clause that begins with "it".
+    pub refusal: Option<String>,
 }

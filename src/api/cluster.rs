@@ -276,6 +276,10 @@ pub struct NodeStatus {
     pub records: u64,
     /// Records of benchmarks and drills that are not deleted yet. They are not in `records`.
     pub test_records: u64,
+    /// Which references the node lacks. Null if it keeps none, or has not counted them yet.
+    #[serde(default)]
+    #[schema(required)]
+    pub references: Option<ReferenceStatus>,
     /// The last hash in the ledger's hash chain. Nodes with the same number of records must have
     /// the same hash.
     #[schema(required)]
@@ -307,6 +311,17 @@ pub struct NodeStatus {
     pub clock_error_ms: i64,
     /// The node's stegcluster version. Empty if unknown.
     pub version: String,
+}
+
+/// Counts the marked images whose reference a node lacks. This never affects its health.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReferenceStatus {
+    /// The references that the node lacks. It fetches them from the other members.
+    pub missing: u64,
+    /// Those of `missing` that no other member has, of the members that respond.
+    pub unavailable: u64,
+    /// Changes when the node starts, and whenever it gets a reference.
+    pub revision: u64,
 }
 
 /// The round trips to a peer (RFC 6298) and the timeouts derived from them, in milliseconds.

@@ -37,6 +37,15 @@ pub const TRACE_ORIGINALS_MAX: usize = 16;
 pub const TRACE_ORIGINALS_ATTACHED_MAX: usize = 3;
 /// This many ids fit into the small body of one question for missing references.
 pub const REFERENCE_IDS_MAX: usize = 200;
+/// Maximum size of a reference. That of a transparent image of pure noise has less than 6 MB.
+pub const REFERENCE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How long the first copy of an image waits until a majority has its reference.
+pub const REFERENCE_MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a trace, a backup or the removal of a member waits for references from other members.
+/// A backup waits again as long as some arrive.
+pub const REFERENCE_FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum size of a request that restores references (HTTP 413).
+pub const RESTORE_REFERENCES_BYTES_MAX: usize = 2 * REFERENCE_BYTES_MAX;
 
 /// Default time that a request may wait for memory or a codec thread while its queue does not move
 /// (HTTP 503).
@@ -157,7 +166,7 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Free space below which a node reports a full disk and transfers leadership. An erasure leaves
 /// at least this much free.
 pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
-/// Free space below which a node adds no reference. It is above the threshold of the alert for a
+/// Free space below which a node adds no reference. It is below the threshold of the alert for a
 /// filling disk, and leaves the rest to the ledger.
 pub const REFERENCE_RESERVE_BYTES: u64 = 768 * 1024 * 1024;
 /// Free space, in bytes, at which the disk no longer counts as full.
@@ -229,6 +238,7 @@ const _: () = {
     assert!(PEER_DIAL_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
     assert!(DISK_LOW_BYTES < DISK_RESUME_BYTES);
     assert!(READ_TIMEOUT.as_millis() < SUBMIT_TIMEOUT.as_millis());
+    assert!(REFERENCE_FETCH_TIMEOUT.as_secs() < CLIENT_SILENCE_MAX.as_secs());
     assert!(TARGET_BYTES_MAX < HEAD_BYTES_MAX);
     assert!(MEMORY_RESERVED_MIB < MEMORY_MIB_MIN);
     assert!(2 * STALL_TIMEOUT.as_secs() < QUEUE_TIMEOUT.as_secs());

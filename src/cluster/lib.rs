@@ -27,6 +27,7 @@ pub mod peer;
 pub mod peer_status;
 pub mod raft;
 pub mod replica;
+mod sealing;
 pub mod solo;
 pub mod state;
 pub mod store;

@@ -7,8 +7,6 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chacha20poly1305::aead::AeadInOut;
-use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::record::{KeyId, TIME_MS_MAX};
 use stegcluster_platform::auth::ClusterSecret;
@@ -16,10 +14,11 @@ use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 use zeroize::{Zeroize, Zeroizing};
 
+use crate::sealing::Sealer;
+
 const KEY_BYTES: usize = 32;
 /// The key, followed by its creation time as a big-endian `u64`.
 const STORED_BYTES: usize = KEY_BYTES + 8;
-const NONCE_BYTES: usize = 24;
 const KDF_LABEL: &[u8] = b"stegcluster backup mark key";
 
 /// A 32-byte key with its creation time. Its holder can detect, remove and forge its watermarks.
@@ -86,41 +85,19 @@ impl WatermarkKey {
         keys.filter(|keys| keys.iter().map(Self::id).eq(ids.iter().copied()))
     }
 
-    /// Encrypts the key with XChaCha20-Poly1305. Returns nonce, ciphertext and tag in base64.
     fn seal(&self, secret: &ClusterSecret, ids: &Digest) -> String {
-        let mut sealed = Vec::with_capacity(NONCE_BYTES + STORED_BYTES + 16);
-        sealed.extend_from_slice(clock::uuid_v4().as_bytes());
-        sealed.extend_from_slice(&clock::uuid_v4().as_bytes()[..NONCE_BYTES - 16]);
-        let nonce = XNonce::try_from(sealed.as_slice()).expect("only the nonce is there");
-        let mut text = Zeroizing::new(self.0);
-        let tag = cipher(secret)
-            .encrypt_inout_detached(&nonce, &ids.0, text.as_mut_slice().into())
-            .expect("a key is far shorter than the cipher's 256 GiB");
-        sealed.extend_from_slice(text.as_slice());
-        sealed.extend_from_slice(&tag);
-        STANDARD.encode(&sealed)
+        STANDARD.encode(Sealer::new(secret, KDF_LABEL).seal(&self.0, ids))
     }
 
     /// Decrypts the result of [`Self::seal`]. Returns `None` for a wrong secret or corrupt input.
     fn open(sealed: &str, secret: &ClusterSecret, ids: &Digest) -> Option<Self> {
-        let sealed = STANDARD.decode(sealed).ok()?;
-        let (nonce, rest) = sealed.split_first_chunk::<NONCE_BYTES>()?;
-        let (text, tag) = rest.split_at_checked(STORED_BYTES)?;
-        let mut key = Self(text.try_into().ok()?);
-        let tag: [u8; 16] = tag.try_into().ok()?;
-        cipher(secret)
-            .decrypt_inout_detached(nonce.into(), &ids.0, key.0.as_mut_slice().into(), &tag.into())
-            .ok()?;
-        Some(key)
+        let key = Sealer::new(secret, KDF_LABEL).open(&STANDARD.decode(sealed).ok()?, ids)?;
+        Zeroizing::new(key).as_slice().try_into().ok().map(Self)
     }
 }
 
 fn digest_ids(ids: &[KeyId]) -> Digest {
     Digest::sha256_parts(ids.iter().map(|id| id.0.to_be_bytes()))
-}
-
-fn cipher(secret: &ClusterSecret) -> XChaCha20Poly1305 {
-    XChaCha20Poly1305::new((&*secret.derive(KDF_LABEL)).into())
 }
 
 impl From<WatermarkKey> for String {

@@ -372,7 +372,8 @@ impl MemberChange {
     }
 
     /// Removes the member `name` or withdraws its invitation, and waits until that is done.
-    pub fn remove(&mut self, name: &NodeName) -> Result<()> {
+    /// Returns [`AdminResponse::lost_references`].
+    pub fn remove(&mut self, name: &NodeName) -> Result<Option<u64>> {
         let is_known = |status: &ClusterStatus| {
             status.invited.contains(name)
                 || find_node(status, name).is_some_and(|node| node.raft_id.is_some())
@@ -382,7 +383,7 @@ impl MemberChange {
             return Err(ChangeError::Unknown { name: name.clone() });
         }
         if status.invited.contains(name) {
-            return self.withdraw(name);
+            return self.withdraw(name).map(|()| None);
         }
         // A removed node exits. If it is the only one that this command trusts, its peers report
         // the result.
@@ -396,7 +397,7 @@ impl MemberChange {
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
-        self.submit(MembersAction::Remove, name)?;
+        let response = self.submit(MembersAction::Remove, name)?;
         if is_only_source {
             self.client = Client::new(
                 self.cluster.members(),
@@ -414,7 +415,7 @@ impl MemberChange {
              trust whoever has its disk, replace the cluster's secret, then all tokens, \
              then run `keys rotate` and `backup create`; see \"Revoke a node\" in SECURITY.md"
         ));
-        Ok(())
+        Ok(response.lost_references)
     }
 
     fn withdraw(&self, name: &NodeName) -> Result<()> {
@@ -425,10 +426,10 @@ impl MemberChange {
         Ok(())
     }
 
-    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
-        let request = MembersRequest { action, node: name.clone() };
-        self.log(&self.client.members(&request)?.done);
-        Ok(())
+    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<AdminResponse> {
+        let response = self.client.members(&MembersRequest { action, node: name.clone() })?;
+        self.log(&response.done);
+        Ok(response)
     }
 }
 

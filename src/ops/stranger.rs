@@ -71,6 +71,7 @@ fn node_without_text(node: NodeStatus) -> NodeStatus {
         detector: node.detector,
         records: node.records,
         test_records: node.test_records,
+        references: node.references,
         ledger_head: node.ledger_head,
         new_secret_fingerprint: None,
         cpu_pct: node.cpu_pct,

@@ -16,3 +16,4 @@ pub use self::http::dashboard::{READER_NAME, reader_page};
 pub use self::http::error::NoReader;
 #[doc(hidden)]
 pub use self::http::fuzzing;
+pub use self::references::{ReferenceFile, Unusable};

@@ -80,6 +80,7 @@ mod proxy;
 mod queries;
 mod readiness;
 #[cfg(target_os = "linux")]
+mod reference_copies;
 mod references;
 mod releases;
 mod replication;

@@ -17,24 +17,31 @@ use stegcluster_stego::default_cover;
 use stegcluster_types::Digest;
 
 use crate::support::{Cluster, command};
-use crate::watermarks::{crop, mark, run};
+use crate::watermarks::{crop, run};
 
 const OTHER_PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const ASKS_FOR_ORIGINAL: &str = "pass --original";
 
 /// A user with a home directory, who has marked `photo.png` for anna.
-struct Sender {
+pub struct Sender {
     token: Option<String>,
     home: tempfile::TempDir,
 }
 
+impl Default for Sender {
+    /// Returns one who has not marked anything yet.
+    fn default() -> Self {
+        Self { token: None, home: tempfile::tempdir().unwrap() }
+    }
+}
+
 impl Sender {
-    fn new(cluster: &Cluster) -> Self {
+    pub fn new(cluster: &Cluster) -> Self {
         Self::with_flag(cluster, "")
     }
 
     fn with_flag(cluster: &Cluster, flag: &str) -> Self {
-        let sender = Self { token: None, home: tempfile::tempdir().unwrap() };
+        let sender = Self::default();
         fs::write(sender.path("photo.png"), default_cover()).unwrap();
         sender.run(port_of(cluster), &format!("mark photo.png --for anna {flag}"), 0);
         let copy = fs::read(sender.path("photo.anna.png")).unwrap();
@@ -42,7 +49,7 @@ impl Sender {
         sender
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().canonicalize().unwrap().join(name)
     }
 
@@ -61,7 +68,7 @@ impl Sender {
     }
 
     /// Writes `poster.bmp`, a leak of anna's copy that only a trace with the original can read.
-    fn write_poster(&self) -> Vec<u8> {
+    pub fn write_poster(&self) -> Vec<u8> {
         let copy = image::open(self.path("photo.anna.png")).unwrap().into_rgb8();
         let poster = poster_with(&resize(&copy, 400, 400, FilterType::Triangle));
         poster.save_with_format(self.path("poster.bmp"), ImageFormat::Bmp).unwrap();
@@ -75,7 +82,7 @@ impl Sender {
 
     /// Runs a command in the home directory, asserts its exit code, and returns its output.
     #[track_caller]
-    fn run(&self, port: u16, line: &str, code: i32) -> String {
+    pub fn run(&self, port: u16, line: &str, code: i32) -> String {
         let line = format!("{line} --servers=127.0.0.1:{port}");
         let mut command = command(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
         // Without a token, the command would bypass a proxy in front of its own node.
@@ -98,24 +105,25 @@ impl Sender {
 
     /// Like [`Self::traced`], and allows no warning.
     #[track_caller]
-    fn assert_traced(&self, port: u16, leak: &str, is_informed: bool) {
+    pub fn assert_traced(&self, port: u16, leak: &str, is_informed: bool) {
         let text = self.traced(port, leak, is_informed);
         assert!(!text.contains("stegcluster:") && !text.contains("warning"), "{text}");
     }
 }
 
-/// Returns the files of a node's references, without their index.
-fn references(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+/// Returns the files of a node's references, without their index and any draft.
+pub fn references(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let files = cluster.nodes[node].data_dir.join("references").read_dir().into_iter().flatten();
-    files.map(|file| file.unwrap().path()).filter(|path| !path.ends_with("index")).collect()
+    let has_id = |file: &fs::DirEntry| file.file_name().to_string_lossy().parse::<Digest>().is_ok();
+    files.map(Result::unwrap).filter(has_id).map(|file| file.path()).collect()
 }
 
-/// Leaves the first node as a restore does.
+/// Leaves the first node as the restore of a backup without references does.
 fn delete_references(cluster: &Cluster) {
     fs::remove_dir_all(cluster.nodes[0].data_dir.join("references")).unwrap();
 }
 
-fn port_of(cluster: &Cluster) -> u16 {
+pub fn port_of(cluster: &Cluster) -> u16 {
     cluster.nodes[0].http_port
 }
 
@@ -191,39 +199,6 @@ fn damaged_or_missing_reference_is_made_again_from_any_original() {
     assert!(fs::read(reference).unwrap() == intact);
     let foreign = client.form("/api/references", &[], &[("file", OTHER_PHOTO)]).unwrap();
     assert_eq!((foreign.status, references(&cluster, 0).len()), (422, 1));
-}
-
-#[test]
-fn other_member_names_the_node_with_the_reference_and_the_last_erasure_removes_it_everywhere() {
-    let mut cluster = Cluster::formed(3, &[]);
-    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
-    let counts = |cluster: &Cluster| [0, 1, 2].map(|node| references(cluster, node).len());
-    assert_eq!(counts(&cluster), [1, 0, 0]);
-    let trace_on_n2 = |leak: &[u8]| {
-        let client = cluster.nodes[1].client.with_timeout(Duration::from_secs(90));
-        let response: TraceResponse =
-            client.form("/api/v1/trace", &[], &[("file", leak)]).unwrap().ok();
-        response.warnings.into_iter().map(|warning| warning.message).collect::<String>()
-    };
-    let warning = trace_on_n2(&fs::read(sender.path("leak.png")).unwrap());
-    assert!(warning.starts_with("a trace on n1 would be stronger"), "{warning}");
-    assert!(trace_on_n2(OTHER_PHOTO).starts_with("images were also marked on n1"));
-    mark(&cluster.nodes[2].client, "bob");
-
-    sender.run(port, "records forget --yes --for anna", 0);
-    assert_eq!(counts(&cluster), [1, 0, 1]);
-    cluster.kill(2);
-    cluster.wait("a leader", |it| {
-        it.nodes[0].client.commit("alive").ok().filter(|it| it.status == 200)
-    });
-    sender.run(port, "records forget --yes --for bob", 1);
-    cluster.start(2);
-    cluster.wait_healthy();
-    sender.run(port, "records forget --yes --for bob", 0);
-    assert_eq!(counts(&cluster), [0, 0, 0]);
-    assert_eq!(fs::read(cluster.nodes[2].data_dir.join("references/index")).unwrap().len(), 0);
-    sender.run(port, "trace leak.png --original photo.png", 0);
-    assert_eq!(counts(&cluster), [0, 0, 0]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests that what earlier releases wrote stays readable. `tests/releases/make.py` describes the
 //! files.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,6 +13,7 @@ use stegcluster_api::ident::FORMAT;
 use stegcluster_config::datadir::DataDir;
 use stegcluster_fixtures::known_command;
 
+use crate::references::references;
 use crate::support::{BINARY, Cluster, command};
 use crate::upgrade::contents;
 use crate::watermarks::{expect, expect_output};
@@ -162,7 +164,9 @@ impl Contents {
 
     fn of_node(cluster: &Cluster, index: usize) -> Self {
         cluster.caught_up(index);
-        Self::parse(&cluster.nodes[index].client.get("/admin/backup").unwrap().body)
+        Self::parse(
+            &cluster.nodes[index].client.get("/admin/backup?references=false").unwrap().body,
+        )
     }
 }
 
@@ -374,12 +378,18 @@ fn check_data_directories(release: &Release) {
 }
 
 #[test]
-fn references_of_0_8_0_still_check_for_forgeries() {
+fn references_of_0_8_0_spread_and_still_check_for_forgeries() {
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         return;
     }
     let mut cluster = unpack(&V0_8_0, &[]);
+    let names = |cluster: &Cluster, index| -> BTreeSet<_> {
+        references(cluster, index).iter().map(|file| file.file_name().unwrap().to_owned()).collect()
+    };
+    let all: BTreeSet<_> = (0..3).flat_map(|index| names(&cluster, index)).collect();
+    assert_ne!(names(&cluster, 1), all);
     (0..3).for_each(|index| cluster.start(index));
+    cluster.wait("all have all", |it| (0..3).all(|index| names(it, index) == all).then_some(()));
     cluster.wait_healthy();
     let trace = ["trace", &leak(&cluster, &V0_8_0, "anna"), "--json"];
     let unchecked = r#""forgery_check":"not_checked""#;

@@ -147,7 +147,7 @@ for n in 0 1 2; do
   mkdir volume$n
   kubectl create -f - >/dev/null <<END
 {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "volume$n"}, "spec": {
-  "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": "$LAB/volume$n"},
+  "capacity": {"storage": "20Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": "$LAB/volume$n"},
   "claimRef": {"namespace": "default", "name": "data-stegcluster-$n"},
   "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}}}}
 END

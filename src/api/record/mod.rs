@@ -184,6 +184,11 @@ impl Record {
         Some(self.mark.as_ref()?.pixel_digest.unwrap_or(self.cover_sha256))
     }
 
+    /// Returns true for a marked copy whose recipient is not erased.
+    pub fn has_recipient(&self) -> bool {
+        self.mark.as_ref().is_some_and(|mark| mark.recipient.is_some())
+    }
+
     /// Returns the record with its recipient and title erased. The hash chain covers this form.
     #[must_use]
     pub fn redacted(&self) -> Self {

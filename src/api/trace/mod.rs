@@ -22,14 +22,11 @@ pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one tha
 /// The code of the warning that somebody has subtracted a copy from an image that names another.
 pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 
-/// The code of the warning that another member has references which this node lacks.
-pub const REFERENCE_ELSEWHERE: &str = "reference_elsewhere";
-
 /// Response to `POST /api/references`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddReferenceResponse {
-    /// Why the node keeps no reference of the original, as a clause that begins with "it". Absent if
-    /// the node has the reference now, or needs none.
+    /// Why no node keeps a reference of the original, as a clause that begins with "it". Absent if
+    /// a node has the reference now, or if none is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
 }
@@ -99,8 +96,7 @@ pub struct TraceResponse {
     pub head: ChainHead,
     /// True if nothing matched, and the ledger has no records at all.
     pub ledger_empty: bool,
-    /// What was not searched, such as corrupt data, further frames, an unknown original, or the
-    /// references of another member.
+    /// What was not searched, such as corrupt data, further frames, or an unknown original.
     pub warnings: Vec<Warning>,
 }
 

@@ -56,6 +56,9 @@ struct MembersReport<'a> {
     members: Vec<&'a NodeName>,
     voters: Vec<&'a NodeName>,
     can_lose: u32,
+    /// The result of `members remove`: the references that no other member has got from that node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lost_references: Option<u64>,
     /// The result of `members invite`.
     invitations: Vec<InvitedNode>,
 }
@@ -119,6 +122,9 @@ enum MembersCommand {
     ///
     /// The node need not respond. If it runs, it exits. You can then delete its data directory. The
     /// cluster rejects the removal unless more than half of the remaining voting nodes respond.
+    ///
+    /// If only this node has the reference of an image, the others get up to 20 seconds to fetch it.
+    /// The command says how many references were lost.
     #[command(after_help = "Examples:
   stegcluster members remove n2")]
     Remove {
@@ -142,6 +148,7 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
     let mut change = MemberChange::new(cluster, client, args.timeout, print_progress);
     let mut invitations = Vec::new();
+    let mut lost_references = None;
     match &args.action {
         MembersCommand::Invite { names, valid_for, install } => {
             invitations = invite(&change, names, *valid_for, *install)?;
@@ -153,7 +160,7 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
             }
         }
         MembersCommand::Add { node } => change.add(node, start_advice).map_err(cause)?,
-        MembersCommand::Remove { node } => change.remove(node).map_err(cause)?,
+        MembersCommand::Remove { node } => lost_references = change.remove(node).map_err(cause)?,
     }
     if args.json {
         let status = change.status().map_err(cause)?;
@@ -162,6 +169,7 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
             members: members.clone().map(|node| &node.id).collect(),
             voters: members.filter(|node| node.voter).map(|node| &node.id).collect(),
             can_lose: status.can_lose,
+            lost_references,
             invitations,
         };
         output::emit_json(args.json, &report)?;

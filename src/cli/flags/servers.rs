@@ -238,9 +238,7 @@ impl ServersArgs {
 
 /// Returns the client of `mark` and `trace`.
 pub fn watermark_client(cluster: &Cluster) -> anyhow::Result<Client> {
-    let client = image_client(cluster.watermark_servers()?);
-    // Only the node that marks an image keeps its reference, so both commands prefer the own one.
-    Ok(client.preferring(|server| cluster.own_node_at(server).is_some()))
+    Ok(image_client(cluster.watermark_servers()?))
 }
 
 /// Returns a client of `servers` that waits as long as a node works on an image.

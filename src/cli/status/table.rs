@@ -63,7 +63,31 @@ pub(super) fn render(seen: &Observations, caveat: Option<&str>, width: usize) ->
         lines.push((String::new(), Style::Plain));
         lines.push((format!("ledger: {}", counted(records, "record")), Style::Faint));
     }
+    if let Some(text) = missing_references(&status.nodes) {
+        if report.health != Health::Healthy {
+            lines.push((String::new(), Style::Plain));
+        }
+        lines.extend(wrapped(&text, width, 2).into_iter().map(|line| (line, Style::Plain)));
+    }
     lines
+}
+
+/// Says which references the nodes that respond still lack, if any.
+fn missing_references(nodes: &[NodeStatus]) -> Option<String> {
+    let responding = nodes.iter().filter(|node| node.responds);
+    let counts = responding.filter_map(|node| Some((&node.id, node.references?))).collect_vec();
+    let unavailable = counts.iter().map(|(_, counts)| counts.unavailable).min()?;
+    let mut clauses = Vec::new();
+    for (node, counts) in counts {
+        if let lacking @ 1.. = counts.missing.saturating_sub(unavailable) {
+            clauses.push(format!("{node} still lacks {lacking}"));
+        }
+    }
+    if unavailable > 0 {
+        let images = counted(unavailable, "image");
+        clauses.push(format!("no member that responds has one for {images}"));
+    }
+    if clauses.is_empty() { None } else { Some(format!("references: {}", clauses.join("; "))) }
 }
 
 /// Returns true if a majority of the voters are not known to be down or without a quorum.

@@ -152,14 +152,23 @@ impl ImageIndex {
         self.segments.iter().map(|it| &it.watermark_ids[..]).filter(|ids| !ids.is_empty())
     }
 
-    /// Returns the number of marked copies after the first `records` records of the chain.
-    pub fn copies_after(&self, records: u64) -> u64 {
-        let count = |segment: &Arc<Segment>| {
+    /// Returns the positions of the marked copies after the first `records` records of the chain.
+    pub fn copies_after(&self, records: u64) -> impl Iterator<Item = u64> {
+        let segments = self.segments.iter().filter(move |it| it.head.records > records);
+        let positions = segments.flat_map(|segment| {
             // A copy with parents is in several families, and its entries are neighbours.
             let copies = segment.families.chunk_by(|a, b| a.offset == b.offset);
-            copies.filter(|entries| segment.position(entries[0].offset) > records).count() as u64
-        };
-        self.segments.iter().filter(|it| it.head.records > records).map(count).sum()
+            copies.map(|entries| segment.position(entries[0].offset))
+        });
+        positions.filter(move |position| *position > records)
+    }
+
+    /// Returns the position of the first copy of each marked image.
+    pub fn first_copies(&self) -> impl Iterator<Item = u64> {
+        self.segments.iter().flat_map(|segment| {
+            let marked = segment.images.iter().filter(|image| image.is_marked);
+            marked.map(|image| segment.position(image.offset))
+        })
     }
 
     /// Returns the images for whose perceptual hash `distance` returns a number.
@@ -214,7 +223,8 @@ impl ImageIndex {
         self.segments.iter().flat_map(|it| it.erasures.iter().map(|&offset| it.position(offset)))
     }
 
-    fn head(&self) -> ChainHead {
+    /// Returns the head of the chain after the last indexed record.
+    pub fn head(&self) -> ChainHead {
         self.segments.last().map(|segment| segment.head).unwrap_or_default()
     }
 }

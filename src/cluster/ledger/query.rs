@@ -75,6 +75,11 @@ impl Ledger {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
+    /// Returns a number that changes with each erasure.
+    pub fn erasures(&self) -> Result<u64, StoreError> {
+        Ok(LedgerState::load(&*self.store)?.erasures)
+    }
+
     /// Returns true if `head` is the head of the hash chain, or once was.
     pub fn contains_head(&self, head: ChainHead) -> Result<bool, StoreError> {
         self.read(|view, state| {

@@ -269,7 +269,7 @@ impl Link {
             _ => self.extended(PEER_DIAL_TIMEOUT),
         };
         let class = match self.lane {
-            Lane::Snapshot => TrafficClass::BestEffort,
+            Lane::Snapshot | Lane::Bulk => TrafficClass::BestEffort,
             _ => TrafficClass::Signalling,
         };
         let dialled =

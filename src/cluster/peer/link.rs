@@ -221,8 +221,14 @@ impl Link {
     pub(super) fn reset_reporter(&self) -> impl FnOnce() + use<> {
         let resets = self.links.resets.clone();
         let addr = self.addr.clone();
-        // Sending fails if nobody waits.
-        move || drop(resets.send(addr))
+        // A peer that runs also resets a bulk transfer which it rejects.
+        let may_be_crash = self.lane != Lane::Bulk;
+        move || {
+            if may_be_crash {
+                // Sending fails if nobody waits.
+                let _ = resets.send(addr);
+            }
+        }
     }
 
     /// Closes the connections to this peer that have been idle for a while, except for one on each

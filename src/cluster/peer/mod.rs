@@ -13,6 +13,7 @@ pub mod envelope;
 pub mod frames;
 pub mod link;
 mod message_log;
+pub mod parts;
 mod pool;
 pub mod round_trip;
 pub mod routes;

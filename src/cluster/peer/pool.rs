@@ -31,6 +31,8 @@ pub enum Lane {
     Watch,
     /// A snapshot, whose packets get no priority on Wi-Fi.
     Snapshot,
+    /// References and forwarded traces, which get no priority either.
+    Bulk,
     /// The probe that measures the round-trip time after a timeout.
     Measurement,
     /// Admin requests. They bypass injected network faults, so that they can clear those faults.

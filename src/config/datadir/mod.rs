@@ -12,7 +12,7 @@
 //! | `settings.copy.json` | the same, in case that file is corrupt or lost |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
-//! | `references/` | what traces need of the originals that this node has marked |
+//! | `references/` | what traces need of the originals of the marked images |
 //! | `last-backup.json` | the head of the ledger in the last backup that a client has saved |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
 //! | `quarantine-SECONDS/` | quarantined corrupt data; never deleted |

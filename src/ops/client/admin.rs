@@ -6,7 +6,7 @@ use stegcluster_api::admin::{
     AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
     TransferRequest, WatermarkKeysRequest,
 };
-use stegcluster_api::backup::LastBackup;
+use stegcluster_api::backup::{LastBackup, RestoreReferencesResponse};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::NodeName;
@@ -64,6 +64,16 @@ impl Client {
     /// [`RECORDS_PAGE_MAX`](stegcluster_api::limits::RECORDS_PAGE_MAX) records at a time.
     pub fn restore_records(&self, lines: Vec<u8>) -> ClientResult<RestoreResponse> {
         self.idempotent_admin("/admin/backup/restore", &lines)
+    }
+
+    /// Gives a member the references of a backup. `parts` is the body of the request. The member
+    /// decrypts them if they `are_sealed`.
+    pub fn restore_references(
+        &self,
+        parts: &[u8],
+        are_sealed: bool,
+    ) -> ClientResult<RestoreReferencesResponse> {
+        self.idempotent_admin(&format!("/admin/backup/references?sealed={are_sealed}"), parts)
     }
 
     /// Tells a member that a backup with this `head` was saved.

@@ -129,8 +129,6 @@ pub struct Client {
     stop: StopSignal,
     states: Arc<Mutex<Vec<ServerState>>>,
     routing: Routing,
-    /// See [`Client::preferring`].
-    preferred: Option<usize>,
     /// See [`Client::on_slow_request`].
     on_slow: Option<SlowRequestHook>,
     /// See [`Client::on_exposed_upload`].
@@ -183,7 +181,6 @@ impl Client {
             stop,
             states,
             routing: Routing::Balanced(Arc::default()),
-            preferred: None,
             on_slow: None,
             on_exposed: None,
             outage: Arc::default(),
@@ -197,14 +194,7 @@ impl Client {
     /// until it fails. That node has the image in its cache, and its stale reads agree with each
     /// other.
     pub fn session(&self) -> Self {
-        Self { routing: Routing::Session(Arc::new(Mutex::new(self.preferred))), ..self.clone() }
-    }
-
-    /// Returns a [session](Self::session) that begins with the first server that `is_preferred`,
-    /// however busy it is. So does each session that is made from it.
-    pub fn preferring(self, is_preferred: impl Fn(&Server) -> bool) -> Self {
-        let preferred = self.servers.iter().position(is_preferred);
-        Self { preferred, ..self }.session()
+        Self { routing: Routing::Session(Arc::new(Mutex::new(None))), ..self.clone() }
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].
@@ -417,9 +407,11 @@ impl Client {
         server: &Server,
         consistency: Consistency,
         secret: Option<&SecretText>,
+        with_references: bool,
         sink: &mut dyn std::io::Write,
     ) -> ClientResult<u64> {
-        let path = format!("/admin/backup?consistency={consistency}");
+        let references = if with_references { "" } else { "&references=false" };
+        let path = format!("/admin/backup?consistency={consistency}{references}");
         let timeout = self.policy.attempt_timeout;
         let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
         let open = |server: &Server, token: Option<&Token>| {

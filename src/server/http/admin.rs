@@ -1,15 +1,20 @@
 //! Admin handlers: fault injection, leadership transfer, membership changes and restore from a
 //! backup. `auth` authorizes the requests.
 
+use bytes::Bytes;
+use serde::Deserialize;
 use stegcluster_api::admin::{
     AdminResponse, FailRequest, InviteRequest, MembersRequest, RestoreRequest, RestoreResponse,
     TransferRequest, WatermarkKeysRequest,
 };
-use stegcluster_api::backup::LastBackup;
+use stegcluster_api::backup::{LastBackup, RestoreReferencesResponse};
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::TokenName;
-use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX, RESTORE_REFERENCES_BYTES_MAX};
 use stegcluster_api::record::{ChainHead, Record};
+use stegcluster_cluster::peer::parts;
+use stegcluster_types::Digest;
+use utoipa::IntoParams;
 
 use super::body::Upload;
 use super::error::HttpError;
@@ -50,6 +55,38 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
     Ok(reply::ok(&admin.service.restore(records).await?))
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ReferencesQuery {
+    /// True if the cluster's secret must decrypt the references.
+    sealed: bool,
+}
+
+/// Restores references from a backup.
+///
+/// Send the records first. The body has the 32 bytes of each reference's id and then its data. Both
+/// follow their length, which is a big-endian number of 4 bytes. Safe to repeat.
+#[utoipa::path(
+    post, path = "/admin/backup/references", operation_id = "restore_references", tag = "Internal",
+    params(ReferencesQuery), request_body(content((Binary = "application/octet-stream"))),
+    responses(
+        (status = 200, description = "The counts.", body = RestoreReferencesResponse),
+        (status = 500),
+    ),
+)]
+pub async fn references(admin: AdminRequest, query: ReferencesQuery, upload: Upload) -> HttpResult {
+    let body = upload.read(&admin.service, RESTORE_REFERENCES_BYTES_MAX as u64).await?;
+    let file = |pair: &[Bytes]| match pair {
+        [id, data] => Some((Digest((**id).try_into().ok()?), data.clone())),
+        _ => None,
+    };
+    let files = parts::split(body).and_then(|parts| parts.chunks(2).map(file).collect());
+    let files =
+        files.ok_or_else(|| HttpError::BadRequest("the body is no list of references".into()))?;
+    Ok(reply::ok(&admin.service.restore_references(files, query.sealed).await?))
+}
+
 /// Tells this node that a backup of its ledger was saved.
 ///
 /// The body is the field `committed` of the backup's first line.
@@ -80,7 +117,14 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     tracing::info!(keys, by, "restored watermark keys from a backup");
     let node = admin.service.deps().node.clone();
     let done = "the watermark keys are in the ledger".to_owned();
-    Ok(reply::ok(&AdminResponse { node, done, transfer: None, invitation: None, join: None }))
+    Ok(reply::ok(&AdminResponse {
+        node,
+        done,
+        transfer: None,
+        invitation: None,
+        join: None,
+        lost_references: None,
+    }))
 }
 
 /// Erases a recipient's name.
@@ -131,7 +175,8 @@ pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult
 ///
 /// Accepted by any node; followers forward the request to the leader. A removed member can never
 /// rejoin with its old data directory. Responds with 400 and changes nothing if there is no such
-/// member, if it is the leader, or if the remaining reachable voters are not a majority.
+/// member, if it is the leader, or if the remaining reachable voters are not a majority. A removal
+/// first waits up to 20 seconds for the references that only this member has.
 #[utoipa::path(
     post, path = "/admin/members", tag = "Admin", request_body = MembersRequest,
     responses((status = 200, description = "Done.", body = AdminResponse)),
@@ -180,6 +225,7 @@ async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
         transfer: outcome.transfer,
         invitation: outcome.invitation,
         join: outcome.join,
+        lost_references: outcome.lost_references,
     });
     if let Some(guard) = outcome.write_guard {
         response.extensions_mut().insert(guard);

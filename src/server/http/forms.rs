@@ -109,7 +109,8 @@ pub struct TraceForm {
     /// The image.
     file: Binary,
     /// The file from which the copies were made, even with new keywords. It is needed only if the
-    /// node lacks its reference. Repeat the field for several candidates. An unknown one gets a warning.
+    /// cluster lacks its reference. Repeat the field for several candidates. An unknown one gets a
+    /// warning.
     #[schema(max_items = 16)]
     original: Option<Vec<Binary>>,
 }

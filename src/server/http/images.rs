@@ -402,8 +402,8 @@ impl TraceQuery {
 /// who are named. `leads` holds what is not proved, with the next step. A watermark survives
 /// scaling, cropping, rotation, recompression and screenshots.
 ///
-/// The node uses its references of the images that it has marked. If it lacks one, as after a
-/// restore, add the original. The node then keeps its reference:
+/// Every node uses the cluster's references of the marked images. If one is missing, add the
+/// original. All members then keep its reference:
 /// `curl --noproxy '*' --oauth2-bearer $TOKEN -F file=@leaked.png -F original=@photo.jpg
 /// 127.0.0.1:8081/api/v1/trace`.
 /// The node responds with 422 `unknown_original` if no copy was marked from any of the originals.

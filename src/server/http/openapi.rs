@@ -59,7 +59,7 @@ use crate::service::Service;
         cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::forget, admin::members,
         admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,
-        admin::backup_saved, keys::list, keys::list_for_readers, keys::rotate,
+        admin::references, admin::backup_saved, keys::list, keys::list_for_readers, keys::rotate,
         dashboard::index, dashboard::file, openapi,
         test_runs::test_records, test_runs::test_record, test_runs::end_test_run,
     ),

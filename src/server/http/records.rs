@@ -21,7 +21,7 @@ use utoipa::IntoParams;
 
 use super::error::HttpError;
 use super::{ClientService, HttpResult, reply};
-use crate::service::{ExportContent, ListRequest, Service};
+use crate::service::{ExportOptions, ListRequest, Service};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -120,6 +120,9 @@ pub struct BackupQuery {
     #[serde(default)]
     #[param(default = Consistency::default)]
     consistency: Consistency,
+    /// False to leave out the references, which show the unmarked images, and are most of the file.
+    #[param(default = true, nullable = false)]
+    references: Option<bool>,
     /// For the dashboard, and not stable. The node checks the backup, and appends a line with the
     /// result. That line is no part of the file.
     #[serde(default)]
@@ -128,12 +131,13 @@ pub struct BackupQuery {
 
 /// Exports a snapshot of the whole ledger.
 ///
-/// JSON lines: a header, one line per record in commit order, and a last line with the number of
-/// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
+/// JSON lines: a header, one line per record in commit order, and a trailer with the number of
+/// records and the CRC-32 of all previous lines. If the header has `references`, a line for each
+/// reference and a second trailer follow. A missing trailer indicates truncation.
 /// Responds with 400 if the keys cannot be sealed.
 ///
-/// The watermark keys are sealed with `X-Backup-Secret`, which has at least 16 bytes. Without that
-/// header, they are sealed with the node's secret file if that is outside its data directory.
+/// The watermark keys and the references are sealed with `X-Backup-Secret`, which has at least 16
+/// bytes. Without that header, they are sealed with the node's secret file if that is outside its data directory.
 /// Otherwise whoever has the backup can use them.
 #[utoipa::path(
     get, path = "/admin/backup", tag = "Admin",
@@ -154,8 +158,9 @@ pub async fn export(
     let too_short = || HttpError::BadRequest("X-Backup-Secret needs at least 16 bytes".into());
     let secret = headers.get(BACKUP_SECRET).map(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let secret = secret.map(|secret| secret.ok_or_else(too_short)).transpose()?;
-    let content = if query.report { ExportContent::BackupAndReport } else { ExportContent::Backup };
-    let mut chunks = service.export(query.consistency, secret, content).await?;
+    let options =
+        ExportOptions { references: query.references.unwrap_or(true), report: query.report };
+    let mut chunks = service.export(query.consistency, secret, options).await?;
     let by = by.as_ref().map(TokenName::as_str);
     tracing::info!(source = %conn.client.ip(), by, "handing out a backup");
     let chunks = stream::poll_fn(move |task| chunks.poll_recv(task));

@@ -12,7 +12,7 @@ use super::records::ReadQuery;
 use super::{HttpResult, reply};
 use crate::service::Service;
 
-/// Makes the reference of an original, unless this node has it.
+/// Makes the reference of an original for all members, unless this node has it.
 ///
 /// The node responds with 422 `unknown_original` if no copy was marked from the file's pixels.
 #[utoipa::path(

@@ -146,9 +146,11 @@ fn admin_routes() -> Vec<Route> {
     let below = |name, action: &'static str| under(name).and(path(action)).and(path::end()).boxed();
     let export = get().and(connection()).and(warp::ext::optional()).and(headers());
     let export = export.and(query()).and(stream_permit()).then(records::export);
+    let references = post().and(query()).and(upload()).then(admin::references);
     vec![
         route("ledger", at("backup").and(export)),
         route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),
+        route("admin", below("backup", "references").and(references)),
         route("admin", below("backup", "saved").and(post()).and(json()).then(admin::backup_saved)),
         route("admin", at("faults").and(post()).and(json()).then(admin::fail)),
         route(

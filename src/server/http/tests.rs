@@ -90,12 +90,17 @@ fn router_with_access(
     let service = Service::new(ServiceDeps {
         indexer: Default::default(),
         scheduler: crate::service::testing::scheduler(&rt, &metrics),
+        references: crate::references::References::new(
+            None,
+            Arc::new(NullLedger),
+            Default::default(),
+            rt.clone(),
+        ),
         rt,
         node: node.clone(),
         ledger: Arc::new(NullLedger),
         default_cover: Bytes::from_static(stegcluster_stego::default_cover()),
         covers: CoverCache::new(1024 * 1024),
-        references: None,
         metrics,
         stats: RequestStats::default(),
         status: watch::channel(status).1,
@@ -508,7 +513,8 @@ const ROLES: [(&str, &str); 5] = [
     (
         "admin",
         "/admin/backup /admin/keys /admin/backup/restore /admin/keys/restore /admin/keys/rotate /admin/forget /admin/faults \
-         /admin/faults/end /admin/invite /admin/members /admin/transfer-leader /admin/backup/saved",
+         /admin/faults/end /admin/invite /admin/members /admin/transfer-leader /admin/backup/saved \
+         /admin/backup/references",
     ),
 ];
 

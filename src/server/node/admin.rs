@@ -13,7 +13,7 @@ use stegcluster_api::admin::{
     Direction, FailRequest, FaultAction, InviteRequest, MembersAction, MembersRequest,
 };
 use stegcluster_api::failover::Fact;
-use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_api::ident::{NodeName, TokenName, counted};
 use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
 use stegcluster_cluster::membership::{MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::observe::events::EventKind;
@@ -34,6 +34,7 @@ use super::restart::{REQUESTED_CRASH, RestartMethod, RestartRequest, reexec_afte
 use super::scrub::Scrubber;
 use super::{histories, setup};
 use crate::http::PauseGate;
+use crate::references::{Loss, References};
 use crate::service::admin::{AdminError, AdminHandle, AdminJob, AdminOp, AdminOutcome};
 
 /// The route for admin requests that target this node. It bypasses injected network faults, so that
@@ -88,6 +89,7 @@ enum ProcessFault {
 pub struct AdminExecutor {
     replica: Replica,
     scrubber: Scrubber,
+    references: References,
     pause: PauseGate,
     restart: RestartRequest,
     /// One channel per [`FaultScope`]. Sending on it cancels the expiry timers of that scope's
@@ -96,7 +98,12 @@ pub struct AdminExecutor {
 }
 
 /// Adds the routes for admin requests that peers forward.
-pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
+pub fn mount(
+    routes: &mut Routes,
+    replica: &Replica,
+    references: &References,
+    operator: &AdminHandle,
+) {
     let me = replica.config.id.clone();
     let operator = operator.clone();
     routes.raw(ADMIN_ROUTE, Access::Members, move |envelope, body| async move {
@@ -118,13 +125,14 @@ pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
     });
     routes.bypass_faults(ADMIN_ROUTE);
     let replica = replica.clone();
+    let references = references.clone();
     routes.json(LEADER_ROUTE, Access::Members, move |envelope, op: AdminOp| {
         let replica = replica.clone();
         async move {
             let consensus =
                 replica.consensus.get().ok_or_else(|| Rejection::unavailable("still starting"))?;
             tracing::info!(peer = %envelope.from, "received an admin request for the leader");
-            Ok::<AdminResult, _>(run_as_leader(&replica, consensus, &op).await)
+            Ok::<AdminResult, _>(run_as_leader(&replica, &references, consensus, &op).await)
         }
     });
 }
@@ -152,14 +160,15 @@ async fn forward<O: serde::Serialize>(
 
 /// Executes a leader-only operation locally, or forwards it. Waits up to [`LEADER_TIMEOUT`] for a
 /// leader.
-async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> AdminResult {
+async fn run_on_leader(executor: &AdminExecutor, op: &AdminOp, timeout: Duration) -> AdminResult {
+    let AdminExecutor { replica, references, .. } = executor;
     let Some(consensus) = replica.consensus.get() else {
         let reason = "this node does not belong to a cluster yet";
         return Err(AdminError::NotReady(reason.to_owned()));
     };
     let deadline = clock::now() + LEADER_TIMEOUT;
     loop {
-        let mut response = run_as_leader(replica, consensus, op).await;
+        let mut response = run_as_leader(replica, references, consensus, op).await;
         let view = consensus.view();
         let leader = view.leader_member().filter(|leader| leader.raft_id != consensus.me());
         if let Err(AdminError::NotLeader) = &response
@@ -179,7 +188,12 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
 }
 
 /// Executes a leader-only operation. Fails if this node is not the leader.
-async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
+async fn run_as_leader(
+    replica: &Replica,
+    references: &References,
+    consensus: &Consensus,
+    op: &AdminOp,
+) -> AdminResult {
     match op {
         AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
         AdminOp::Members(MembersRequest { action: MembersAction::Add, node }) => {
@@ -187,14 +201,33 @@ async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -
             Ok(format!("{node} may join").into())
         }
         AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
-            replica.members.remove(node).await?;
-            Ok(format!("{node} was removed").into())
+            remove(replica, references, node).await
         }
         AdminOp::Invite(request) => invite(replica, request).await,
         AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::ConfirmErasure => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
         }
     }
+}
+
+/// Removes `node`, once the other members have its references, or the time for that is over.
+async fn remove(replica: &Replica, references: &References, node: &NodeName) -> AdminResult {
+    let is_leader = replica.views.borrow().is_leader();
+    // A ledger that cannot be read stops the node, and so the removal.
+    let loss = if is_leader { references.rescue(node).await.ok().flatten() } else { None };
+    replica.members.remove(node).await?;
+    let (lost_references, cost) = match loss {
+        None => (None, String::new()),
+        Some(Loss::Certain(0) | Loss::Possible(0)) => (Some(0), "; no reference was lost".into()),
+        Some(Loss::Certain(count)) => {
+            (Some(count), format!(", and with it {} that only it had", counted(count, "reference")))
+        }
+        Some(Loss::Possible(count)) => {
+            let lost = counted(count, "reference");
+            (Some(count), format!("; the other members lack {lost}, which it may have had"))
+        }
+    };
+    Ok(AdminOutcome { lost_references, ..format!("{node} was removed{cost}").into() })
 }
 
 async fn invite(replica: &Replica, request: &InviteRequest) -> AdminResult {
@@ -290,10 +323,11 @@ impl AdminExecutor {
     pub fn new(
         replica: Replica,
         scrubber: Scrubber,
+        references: References,
         pause: PauseGate,
         restart: RestartRequest,
     ) -> Self {
-        Self { replica, scrubber, pause, restart, superseded: Default::default() }
+        Self { replica, scrubber, references, pause, restart, superseded: Default::default() }
     }
 
     async fn execute(&self, AdminJob { operation: op, by, reply }: AdminJob) {
@@ -317,12 +351,10 @@ impl AdminExecutor {
                     replica.config.id
                 )))
             }
-            (AdminOp::TransferLeader(_), None) => {
-                run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
-            }
-            (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
+            (AdminOp::TransferLeader(_), None) => run_on_leader(self, &op, TRANSFER_TIMEOUT).await,
+            (AdminOp::Members(_), None) => run_on_leader(self, &op, MEMBERS_TIMEOUT).await,
             (AdminOp::Invite(request), None) => {
-                let invited = run_on_leader(replica, &op, MEMBERS_TIMEOUT).await;
+                let invited = run_on_leader(self, &op, MEMBERS_TIMEOUT).await;
                 let join = Some(join_value(member_contacts(replica, &request.node)));
                 invited.map(|outcome| AdminOutcome { join, ..outcome })
             }
@@ -575,14 +607,21 @@ fn start_freezer(ms: u64) -> io::Result<Child> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::unjoined_replica;
+    use super::super::testing::{references_of, unjoined_replica};
     use super::*;
     use crate::references::ReferenceStore;
 
     fn executor(replica: Replica) -> AdminExecutor {
-        let references = ReferenceStore::new(&replica.config.data_dir, 0);
-        let scrubber = Scrubber::new(replica.clone(), references);
-        AdminExecutor::new(replica, scrubber, PauseGate::default(), RestartRequest::default())
+        let store = ReferenceStore::new(&replica.config.data_dir, 0);
+        let scrubber = Scrubber::new(replica.clone(), store);
+        let references = references_of(&replica);
+        AdminExecutor::new(
+            replica,
+            scrubber,
+            references,
+            PauseGate::default(),
+            RestartRequest::default(),
+        )
     }
 
     #[tokio::test(start_paused = true)]

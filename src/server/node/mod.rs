@@ -3,6 +3,7 @@
 
 mod admin;
 mod announce;
+mod forwarded_traces;
 mod histories;
 mod indexing;
 mod links;
@@ -73,7 +74,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
-use crate::references::ReferenceStore;
+use crate::references::{ReferenceStore, References};
 use crate::rocks::RocksStore;
 use crate::scheduler::{Scheduler, SchedulerLimits};
 use crate::service::admin::AdminHandle;
@@ -326,7 +327,10 @@ struct Node {
     /// `None` for an on-demand node.
     client_port: Option<ReservedPort>,
     scheduler: Arc<Scheduler>,
-    references: ReferenceStore,
+    indexer: Indexer,
+    /// An erasure also reaches the files of a node whose references are turned off.
+    reference_store: ReferenceStore,
+    references: References,
     cover: Bytes,
     access: AccessControl,
     credentials: NodeCredentials,
@@ -405,14 +409,25 @@ impl Node {
         let metrics = Arc::clone(&replica.metrics);
         let scheduler = Scheduler::start(limits, &runtimes.client, metrics, backlog)
             .map_err(|error| after_store(NodeError::Runtime(error)))?;
+        let indexer = Indexer::default();
+        let reference_store =
+            ReferenceStore::new(&config.data_dir, limits::REFERENCE_RESERVE_BYTES);
+        let client_rt = runtimes.client.clone();
         let node = Self {
+            references: References::of(
+                &replica,
+                reference_store.clone(),
+                indexer.clone(),
+                client_rt,
+            ),
             registration: Registration::new(replica.clone()),
             replica,
             runtimes,
             raft_listener,
             client_port,
             scheduler,
-            references: ReferenceStore::new(&config.data_dir, limits::REFERENCE_RESERVE_BYTES),
+            indexer,
+            reference_store,
             cover,
             access,
             credentials,
@@ -430,8 +445,14 @@ impl Node {
         let stats = RequestStats::default();
         let pause = PauseGate::default();
         let credentials = self.credentials.clone();
-        let publisher =
-            StatusPublisher::new(replica.clone(), stats.clone(), pause.clone(), credentials);
+        let references = self.references.clone();
+        let publisher = StatusPublisher::new(
+            replica.clone(),
+            references.clone(),
+            stats.clone(),
+            pause.clone(),
+            credentials,
+        );
         let registration = self.registration.clone();
         let reload = self.credentials.clone().reload_loop(replica.clone(), registration.clone());
         replica.rt.spawn_until_stop("credentials", reload);
@@ -441,23 +462,28 @@ impl Node {
         replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
-        admin::mount(&mut routes, &replica, &operator);
+        admin::mount(&mut routes, &replica, &references, &operator);
+        references.mount(&mut routes);
         let own_status = publisher.clone();
         replica.mount(&mut routes, move || own_status.own_status());
         publisher.mount(&mut routes);
         replica.rt.spawn_until_stop("status", publisher.clone().publish());
 
-        let scrubber = Scrubber::new(replica.clone(), self.references.clone());
+        let scrubber = Scrubber::new(replica.clone(), self.reference_store.clone());
         scrubber.start(&mut routes);
         let executor = admin::AdminExecutor::new(
             replica.clone(),
             scrubber.clone(),
+            references.clone(),
             pause.clone(),
             restart.clone(),
         );
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
         usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
+        if config.lifetime != Lifetime::OnDemand {
+            clients.spawn_until_stop("references", references.converge(replica.clone()));
+        }
         let listen_error =
             self.start_tasks_and_ports(routes, operator, &publisher, stats, pause, config);
 
@@ -508,13 +534,11 @@ impl Node {
         let (status, status_reads) = publisher.subscribe();
         let mut views = self.replica.views.subscribe();
         let histories = histories::start(&mut routes, &self.replica);
-        self.replica.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
-        let indexer = Indexer::default();
         client_rt.spawn_until_stop(
             "indexing",
             indexing::run(
-                indexer.clone(),
+                self.indexer.clone(),
                 self.replica.clone(),
                 Arc::clone(&self.scheduler),
                 self.registration.clone(),
@@ -526,19 +550,19 @@ impl Node {
             rt: client_rt.clone(),
             node: config.id.clone(),
             ledger: Arc::new(self.replica.ledger()),
-            indexer,
+            indexer: self.indexer,
             scheduler: self.scheduler,
             default_cover: self.cover,
             covers: CoverCache::new(config.settings.cover_cache_mib << 20),
-            references: config.settings.references.then_some(self.references),
-            metrics: self.replica.metrics,
+            references: self.references,
+            metrics: Arc::clone(&self.replica.metrics),
             stats,
             status,
             status_reads,
             is_caught_up: Arc::clone(&publisher.is_caught_up),
             status_refreshes: publisher.refreshes.clone(),
             admin,
-            events: self.replica.events,
+            events: self.replica.events.clone(),
             history: self.replica.links.history().clone(),
             histories,
             traffic: self.replica.links.traffic().clone(),
@@ -557,6 +581,8 @@ impl Node {
             has_tls: config.tls.is_some(),
             on_copy: Arc::new(move || registration.note_copy()),
         });
+        forwarded_traces::mount(&mut routes, service.clone());
+        self.replica.start(self.raft_listener, routes);
         let clients = client_limits(config, &self.runtimes);
         let stop = client_rt.token().child_token();
         let access = self.access;

@@ -30,8 +30,8 @@ use stegcluster_platform::clock;
 use tokio::sync::Notify;
 
 use crate::references::ReferenceStore;
+use crate::references::wanted::{RemovalError, remove_erased};
 use crate::service::admin::AdminError;
-use crate::service::references::{RemovalError, remove_erased};
 
 const ROUTE: &str = "/node/scrub";
 /// Stores the number of erasures that this node's files no longer contain.

@@ -3,24 +3,29 @@
 //! The directory has one file for each reference, which is named after its id, and the index.
 //! Nothing else is needed to use it, so a node reads none of it when it starts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
+use std::time::SystemTime;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
-use stegcluster_config::datadir::{REFERENCES_DIR, free_bytes};
+use parking_lot::{Mutex, RwLock};
+use rustix::fs::{Mode, OFlags};
+use stegcluster_api::limits::REFERENCE_BYTES_MAX;
+use stegcluster_config::datadir::{IDENTITY_FILE, REFERENCES_DIR, free_bytes};
 use stegcluster_imaging::cancel::checkpoint;
-use stegcluster_platform::draft::{self, Existing, PRIVATE_MODE};
+use stegcluster_platform::clock;
+use stegcluster_platform::draft::{self, Existing, PRIVATE_MODE, parent_dir};
 use stegcluster_types::Digest;
-use stegcluster_watermark::{IndexEntry, Reference};
+use stegcluster_watermark::IndexEntry;
 
-use super::checksum;
+use super::Ids;
+use super::file::{ReferenceFile, Unusable};
 use super::index::IndexFile;
 
-/// Changes whenever older references would be misread. They must then be converted.
-const REFERENCE_VERSION: u32 = 1;
+/// The store remembers this many of its latest additions, for [`ReferenceStore::added_since`].
+const RECENT_MAX: usize = 256;
 
 /// Why a node does not keep a reference.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -33,32 +38,87 @@ pub enum ReferenceError {
     TooLarge,
     #[error("it cannot write to its directory of references: {cause}")]
     Unwritable { cause: String },
+    #[error("it has one from a later version, which it cannot read")]
+    Newer,
+    #[error("it cannot tell whether the ledger needs one: {cause}")]
+    Ledger { cause: String },
 }
 
-/// The references of one node. Clones share their state. All methods block on the disk.
+impl ReferenceError {
+    pub(super) fn ledger(cause: impl ToString) -> Self {
+        Self::Ledger { cause: cause.to_string() }
+    }
+}
+
+/// The references of one node. Clones share their state. The methods block on the disk, unless they
+/// say otherwise.
 #[derive(Debug, Clone)]
 pub struct ReferenceStore {
     dir: PathBuf,
     index: IndexFile,
     /// No reference is added while the disk has less free space than this.
     reserve_bytes: u64,
-    /// Held while a reference is added or removed, and while the index is changed.
-    writing: Arc<Mutex<()>>,
+    /// Held for reading during each addition.
+    adding: Arc<RwLock<()>>,
+    /// Held while a reference is removed, and while the index is changed.
+    indexing: Arc<Mutex<()>>,
+    /// Never held while the disk is used.
+    memory: Arc<Mutex<StoreMemory>>,
+}
+
+/// What this process has learnt about the directory.
+#[derive(Debug, Default)]
+struct StoreMemory {
+    /// The result of [`ReferenceStore::ids`], and the state for which it holds.
+    listing: Option<(DirState, Ids)>,
+    /// The files that a later version has written.
+    newer: BTreeSet<Digest>,
+    /// The added references that have no entry in the index yet.
+    unindexed: BTreeSet<Digest>,
+    /// Begins at random, and counts the additions.
+    revision: u64,
+    /// The latest additions, the newest last.
+    recent: VecDeque<Digest>,
+    /// Counts the files that were removed, or have turned out to be unusable.
+    losses: u64,
+}
+
+/// Changes with the list of usable files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct DirState {
+    /// This shows what other programs do. It is too coarse for the node's own changes.
+    modified: Option<SystemTime>,
+    revision: u64,
+    losses: u64,
 }
 
 impl ReferenceStore {
     /// Returns the store in `data_dir`. Creates nothing yet.
     pub fn new(data_dir: &Path, reserve_bytes: u64) -> Self {
         let dir = data_dir.join(REFERENCES_DIR);
-        Self { index: IndexFile::in_dir(&dir), dir, reserve_bytes, writing: Arc::default() }
+        // JavaScript reads such a number exactly.
+        let revision = clock::uuid_v4().as_u64_pair().0 >> 16;
+        Self {
+            index: IndexFile::in_dir(&dir),
+            dir,
+            reserve_bytes,
+            adding: Arc::default(),
+            indexing: Arc::default(),
+            memory: Arc::new(Mutex::new(StoreMemory { revision, ..StoreMemory::default() })),
+        }
     }
 
     fn path(&self, id: Digest) -> PathBuf {
         self.dir.join(id.to_string())
     }
 
-    /// Returns the ids of all references, without reading them.
-    pub fn ids(&self) -> io::Result<BTreeSet<Digest>> {
+    /// Returns the ids of all files, once each addition that has begun is done.
+    pub fn all_ids(&self) -> io::Result<BTreeSet<Digest>> {
+        drop(self.adding.write());
+        self.list()
+    }
+
+    fn list(&self) -> io::Result<BTreeSet<Digest>> {
         let files = match self.dir.read_dir() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
             files => files?,
@@ -70,35 +130,92 @@ impl ReferenceStore {
         Ok(ids)
     }
 
-    /// Returns true if there is a reference with this id. It may be damaged.
-    pub fn contains(&self, id: Digest) -> bool {
-        self.path(id).exists()
+    /// Returns the ids of the references, without reading them. An unreadable directory has none.
+    pub fn ids(&self) -> Ids {
+        let modified = self.dir.metadata().and_then(|dir| dir.modified()).ok();
+        let memory = self.memory.lock();
+        let state = DirState { modified, revision: memory.revision, losses: memory.losses };
+        if let Some((listed, ids)) = &memory.listing
+            && *listed == state
+        {
+            return Arc::clone(ids);
+        }
+        drop(memory);
+        let Ok(mut ids) = self.list() else { return Ids::default() };
+        let mut memory = self.memory.lock();
+        memory.newer.retain(|id| ids.remove(id));
+        let ids = Arc::new(ids);
+        memory.listing = Some((state, Arc::clone(&ids)));
+        ids
     }
 
-    /// Returns the reference, unless it is missing or damaged. A damaged one is deleted, so that it
-    /// can be made again.
-    pub fn read(&self, id: Digest) -> Option<Reference> {
+    /// Returns true if a later version has written the reference `id`. Does not block.
+    pub fn is_newer(&self, id: Digest) -> bool {
+        self.memory.lock().newer.contains(&id)
+    }
+
+    /// Returns a number that changes with each addition, and with each start. Does not block.
+    pub fn revision(&self) -> u64 {
+        self.memory.lock().revision
+    }
+
+    /// Returns the present revision, and what was added since `earlier`, if that is still known.
+    /// Does not block.
+    pub fn added_since(&self, earlier: Option<u64>) -> (u64, Option<Vec<Digest>>) {
+        let StoreMemory { revision, recent, .. } = &*self.memory.lock();
+        let count =
+            earlier.and_then(|earlier| usize::try_from(revision.checked_sub(earlier)?).ok());
+        let first = count.and_then(|count| recent.len().checked_sub(count));
+        (*revision, first.map(|first| recent.range(first..).copied().collect()))
+    }
+
+    /// Returns a number that rises whenever a reference is removed, or turns out to be unusable.
+    /// Does not block.
+    pub fn losses(&self) -> u64 {
+        self.memory.lock().losses
+    }
+
+    /// Returns the reference, unless it is missing or unusable. A damaged one is deleted, so that it
+    /// is fetched again.
+    pub fn read(&self, id: Digest) -> Option<ReferenceFile> {
         match self.load(id) {
-            Ok(Some(reference)) => return Some(reference),
-            Ok(None) => {
-                tracing::warn!("deleting a damaged reference; `trace --original` makes it again");
+            Ok(Ok(file)) => return Some(file),
+            Ok(Err(Unusable::Damaged)) => {
+                tracing::warn!("deleting a damaged reference; another member may still have it");
                 let _ = self.remove(&[id]);
             }
+            Ok(Err(Unusable::Newer)) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(cause) => tracing::warn!(%cause, "cannot read a reference"),
         }
         None
     }
 
-    /// Returns `None` if the reference is damaged.
-    fn load(&self, id: Digest) -> io::Result<Option<Reference>> {
-        let file = Bytes::from(fs::read(self.path(id))?);
-        let content = checksum::verified(&file, REFERENCE_VERSION, id);
-        Ok(content.and_then(|content| Reference::from_bytes(&file.slice_ref(content))))
+    fn load(&self, id: Digest) -> io::Result<Result<ReferenceFile, Unusable>> {
+        // A pipe must not block the thread.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(self.path(id), flags, Mode::empty())?);
+        let length = file.metadata()?.len();
+        if length > REFERENCE_BYTES_MAX as u64 {
+            return Ok(Err(Unusable::Damaged));
+        }
+        let mut bytes = Vec::with_capacity(length as usize);
+        file.take(length).read_to_end(&mut bytes)?;
+        let parsed = ReferenceFile::parse(id, bytes.into());
+        if matches!(parsed, Err(Unusable::Newer)) {
+            let mut memory = self.memory.lock();
+            memory.losses += u64::from(memory.newer.insert(id));
+        }
+        Ok(parsed)
     }
 
     /// Checks that the disk has room for another reference.
-    pub fn check_free_space(&self) -> Result<(), ReferenceError> {
+    pub fn check_room(&self) -> Result<(), ReferenceError> {
+        // In an emptied data directory, a reference would keep a new node from starting.
+        if !parent_dir(&self.dir).join(IDENTITY_FILE).exists() {
+            let cause = "the node's files are missing".to_owned();
+            return Err(ReferenceError::Unwritable { cause });
+        }
         match free_bytes(&self.dir) {
             Some(free) if free < self.reserve_bytes => {
                 Err(ReferenceError::DiskLow { reserve_bytes: self.reserve_bytes })
@@ -107,40 +224,84 @@ impl ReferenceStore {
         }
     }
 
-    /// Stores `reference` durably, and adds it to the index.
-    pub fn add(&self, id: Digest, reference: &Reference) -> Result<(), ReferenceError> {
-        let file = checksum::prepended(&reference.to_bytes(), REFERENCE_VERSION, id);
-        let entry = reference.index_entry();
-        let _writing = self.writing.lock();
-        if matches!(self.load(id), Ok(Some(_))) {
-            return Ok(());
+    /// Stores `file` durably if its id `is_wanted`, and returns whether it is. An intact file with
+    /// that id stays. [`Self::all_ids`] waits for this, so no erasure can pass between the check and
+    /// the write.
+    pub fn add_if(
+        &self,
+        file: &ReferenceFile,
+        is_wanted: impl FnOnce(Digest) -> Result<bool, ReferenceError>,
+    ) -> Result<bool, ReferenceError> {
+        let id = file.id();
+        let _adding = self.adding.read();
+        if !is_wanted(id)? {
+            return Ok(false);
         }
-        self.check_free_space()?;
+        match self.load(id) {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(Unusable::Newer)) => return Err(ReferenceError::Newer),
+            Ok(Err(Unusable::Damaged)) | Err(_) => self.check_room()?,
+        }
         draft::create_private_dir(&self.dir)
-            .and_then(|()| draft::write(&self.path(id), PRIVATE_MODE, &file, Existing::Replace))
+            .and_then(|()| {
+                draft::write(&self.path(id), PRIVATE_MODE, file.bytes(), Existing::Replace)
+            })
             .map_err(|error| ReferenceError::Unwritable { cause: error.to_string() })?;
-        // The next scan adds an entry that is missing.
-        let _ = self.index.append(id, &entry);
-        Ok(())
+        let mut memory = self.memory.lock();
+        memory.unindexed.insert(id);
+        memory.revision += 1;
+        if memory.recent.len() == RECENT_MAX {
+            memory.recent.pop_front();
+        }
+        memory.recent.push_back(id);
+        Ok(true)
+    }
+
+    /// Returns an added reference that has no entry in the index yet. Does not block.
+    pub fn next_unindexed(&self) -> Option<Digest> {
+        self.memory.lock().unindexed.first().copied()
+    }
+
+    /// Gives the added reference `id` its entry in the index, unless it has one. That takes a few
+    /// milliseconds. Otherwise the next scan does it.
+    pub fn index(&self, id: Digest) {
+        if self.memory.lock().unindexed.contains(&id) {
+            self.add_entry(id);
+        }
+    }
+
+    fn add_entry(&self, id: Digest) -> Option<IndexEntry> {
+        self.memory.lock().unindexed.remove(&id);
+        let entry = self.read(id)?.into_reference().index_entry();
+        let _indexing = self.indexing.lock();
+        if self.path(id).exists() {
+            // The next scan adds an entry that is missing.
+            let _ = self.index.append(id, &entry);
+        }
+        Some(entry)
     }
 
     /// Deletes these references, and every entry of the index that has no reference, durably.
     pub fn remove(&self, ids: &[Digest]) -> io::Result<()> {
-        let _writing = self.writing.lock();
+        let _indexing = self.indexing.lock();
         for &id in ids {
             draft::remove_if_present(&self.path(id))?;
+            self.memory.lock().losses += 1;
         }
         if !self.dir.exists() {
             return Ok(());
         }
-        self.index.retain(self.ids()?)?;
+        let mut kept = self.list()?;
+        let newer = self.memory.lock().newer.clone();
+        kept.retain(|id| !newer.contains(id));
+        self.index.retain(kept)?;
         draft::sync_dir(&self.dir)
     }
 
     /// Calls `visit` with the index entry of each reference. Mends the index if it lacks an entry,
     /// or has one that is of no use.
     pub fn scan(&self, visit: &mut dyn FnMut(Digest, &IndexEntry)) {
-        let mut waiting = self.ids().unwrap_or_default();
+        let mut waiting = Arc::unwrap_or_clone(self.ids());
         let read = self.index.read(&mut waiting, |id, entry| {
             visit(id, entry);
             Ok(())
@@ -152,12 +313,8 @@ impl ReferenceStore {
         }
         for id in waiting {
             checkpoint();
-            let Some(reference) = self.read(id) else { continue };
-            let entry = reference.index_entry();
-            visit(id, &entry);
-            let _writing = self.writing.lock();
-            if self.contains(id) {
-                let _ = self.index.append(id, &entry);
+            if let Some(entry) = self.add_entry(id) {
+                visit(id, &entry);
             }
         }
     }
@@ -165,22 +322,32 @@ impl ReferenceStore {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
     use std::sync::LazyLock;
 
     use stegcluster_fixtures::images::PHOTO;
-    use stegcluster_watermark::Original;
+    use stegcluster_watermark::{Original, Reference};
 
+    use super::super::checksum;
     use super::*;
 
     static REFERENCE: LazyLock<Reference> =
         LazyLock::new(|| Reference::new(&Original::open(PHOTO, Digest::default()).unwrap()));
 
+    fn add(store: &ReferenceStore, id: Digest) -> Result<bool, ReferenceError> {
+        store.add_if(&ReferenceFile::new(id, REFERENCE.clone()), |_| Ok(true))
+    }
+
     /// Returns a store with three references, and their sorted ids.
     fn filled(dir: &Path) -> (ReferenceStore, [Digest; 3]) {
+        fs::write(dir.join(IDENTITY_FILE), "").unwrap();
         let store = ReferenceStore::new(dir, 0);
         let ids = [1, 2, 3].map(|byte| Digest([byte; 32]));
-        ids.iter().for_each(|&id| store.add(id, &REFERENCE).unwrap());
+        for id in ids {
+            add(&store, id).unwrap();
+            store.index(id);
+        }
         (store, ids)
     }
 
@@ -199,7 +366,7 @@ mod tests {
     fn references_are_private_and_a_scan_reads_only_the_index() {
         let dir = tempfile::tempdir().unwrap();
         let (store, ids) = filled(dir.path());
-        assert_eq!(store.read(ids[0]).unwrap().to_bytes(), REFERENCE.to_bytes());
+        assert_eq!(store.read(ids[0]).unwrap().into_reference().to_bytes(), REFERENCE.to_bytes());
         for path in [store.dir.clone(), store.path(ids[0]), store.dir.join("index")] {
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{path:?}");
         }
@@ -240,11 +407,53 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_added_below_the_reserve() {
+    fn file_of_a_later_version_is_neither_used_nor_overwritten_but_can_be_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let store = ReferenceStore::new(dir.path(), u64::MAX);
-        let added = store.add(Digest::default(), &REFERENCE);
+        let (store, [second, much_later, intact]) = filled(dir.path());
+        for (id, version) in [(second, 2), (much_later, 1000)] {
+            let newer = checksum::prepended(b"another format", version, id);
+            fs::write(store.path(id), &newer).unwrap();
+            assert!(store.read(id).is_none());
+            assert!(matches!(add(&store, id), Err(ReferenceError::Newer)));
+            assert_eq!(fs::read(store.path(id)).unwrap(), newer);
+        }
+        assert_eq!(scanned(&store), [intact]);
+        assert_eq!(store.all_ids().unwrap().len(), 3);
+        store.remove(&[second]).unwrap();
+        assert!(add(&store, second).unwrap());
+        assert_eq!(scanned(&store), [second, intact]);
+    }
+
+    #[test]
+    fn huge_file_and_pipe_count_as_damage_without_being_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, [huge, pipe, intact]) = filled(dir.path());
+        File::create(store.path(huge)).unwrap().set_len(1 << 40).unwrap();
+        fs::remove_file(store.path(pipe)).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, store.path(pipe), Mode::RUSR).unwrap();
+        assert!(store.read(huge).is_none() && store.read(pipe).is_none());
+        assert_eq!(*store.ids(), [intact].into());
+    }
+
+    #[test]
+    fn additions_are_known_since_a_recent_revision_of_this_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, [_, second, third]) = filled(dir.path());
+        let now = store.revision();
+        let since = |earlier| store.added_since(earlier).1;
+        assert_eq!(since(Some(now)), Some(vec![]));
+        assert_eq!(since(Some(now - 2)), Some(vec![second, third]));
+        assert_eq!([None, Some(now - 4), Some(now + 1)].map(since), [None, None, None]);
+    }
+
+    #[test]
+    fn nothing_is_added_below_the_reserve_or_to_an_emptied_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let added = add(&ReferenceStore::new(dir.path(), 0), Digest::default());
+        assert!(matches!(added, Err(ReferenceError::Unwritable { .. })), "{added:?}");
+        fs::write(dir.path().join(IDENTITY_FILE), "").unwrap();
+        let added = add(&ReferenceStore::new(dir.path(), u64::MAX), Digest::default());
         assert!(matches!(added, Err(ReferenceError::DiskLow { .. })), "{added:?}");
-        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+        assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }
 }

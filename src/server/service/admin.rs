@@ -53,6 +53,9 @@ pub struct AdminOutcome {
     /// The text of the invitation, if one was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub invitation: Option<String>,
+    /// See [`stegcluster_api::admin::AdminResponse::lost_references`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_references: Option<u64>,
     /// The addresses for that invitation. The node that got the request adds them.
     #[serde(skip)]
     pub join: Option<String>,

@@ -7,14 +7,15 @@ use stegcluster_api::admin::RestoreResponse;
 use stegcluster_api::backup::BackupReport;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
-use stegcluster_cluster::ledger::backup::{self, BackupError, BackupInput, BackupSummary};
-use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::ledger::backup::{self, BackupError, BackupInput, ReferenceWriter};
+use stegcluster_cluster::ledger::export::Sink;
 use stegcluster_cluster::ledger::{Command, Outcome, RestoreStatus};
 use stegcluster_config::datadir::is_in_a_data_dir;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
 use tokio::sync::mpsc;
 
+use super::backup_references::write_references;
 use super::{NodeSettings, Result, Service, ServiceError};
 
 /// Number of export chunks (about 256 KiB each) to buffer before applying backpressure.
@@ -23,17 +24,16 @@ const CHUNKS_MAX: usize = 4;
 /// A chunk of an export stream.
 pub type ExportChunk = io::Result<Bytes>;
 
-/// What an export stream has.
+/// What an export stream has besides the records and the keys.
 #[derive(Debug, Clone, Copy)]
-pub enum ExportContent {
-    /// Only the file.
-    Backup,
-    /// The file, and then a line with its [`BackupReport`].
-    BackupAndReport,
+pub struct ExportOptions {
+    pub references: bool,
+    /// True to end the stream with a line that has the [`BackupReport`] of the file.
+    pub report: bool,
 }
 
 impl Service {
-    /// Streams a backup of this node's ledger and keys. A linearizable export first waits for the
+    /// Streams a backup of this node's ledger, keys and references. A linearizable export first waits for the
     /// read barrier. The keys are sealed with `offered`, if the client has sent a secret. Dropping
     /// the receiver cancels the export.
     ///
@@ -44,7 +44,7 @@ impl Service {
         &self,
         consistency: Consistency,
         offered: Option<ClusterSecret>,
-        content: ExportContent,
+        options: ExportOptions,
     ) -> Result<mpsc::Receiver<ExportChunk>> {
         self.require_lasting_ledger()?;
         let ledger = self.ledger_view(consistency).await?;
@@ -54,16 +54,28 @@ impl Service {
         };
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
+        let references = self.deps().references.clone();
+        let has_references = options.references && self.has_references_to_save().await?;
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let rt = self.deps().rt.clone();
         let indexer = self.deps().indexer.clone();
         self.deps().rt.spawn("export", async move {
             rt.produce(sender, move |send| {
-                let input = BackupInput { secret: Some(secret), template, indexer };
-                let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
-                let written = match content {
-                    ExportContent::Backup => ledger.backup(input, &mut write).map_err(Into::into),
-                    ExportContent::BackupAndReport => write_with_report(&ledger, input, &mut write),
+                let write_file = |sink: Sink<'_>| {
+                    let writer = ReferenceWriter::new(&secret);
+                    let input =
+                        BackupInput { secret: Some(secret), template, indexer, has_references };
+                    ledger.backup(input, sink)?;
+                    if has_references {
+                        write_references(&references, &ledger, writer, sink)?;
+                    }
+                    Ok(())
+                };
+                let mut sink = |chunk: Vec<u8>| send(Ok(chunk.into()));
+                let written = if options.report {
+                    write_with_report(write_file, &mut sink)
+                } else {
+                    write_file(&mut sink)
                 };
                 if let Err(error) = written {
                     tracing::error!(cause = %error, "failed to export the ledger");
@@ -141,16 +153,15 @@ impl Service {
 /// Writes a backup, reads it meanwhile as `backup create` does, and appends the report. Stops when
 /// `write` returns false.
 fn write_with_report(
-    ledger: &Ledger,
-    input: BackupInput,
-    write: &mut dyn FnMut(Vec<u8>) -> bool,
+    write_file: impl FnOnce(Sink<'_>) -> io::Result<()>,
+    write: Sink<'_>,
 ) -> io::Result<()> {
     let (reader, mut writer) = io::pipe()?;
     let check = || backup::read::<BackupError>(&mut BufReader::new(reader), &mut |_, _| Ok(()));
     let (mut bytes, mut is_wanted) = (0, true);
     let checked = std::thread::scope(|scope| {
         let checking = std::thread::Builder::new().spawn_scoped(scope, check)?;
-        let written = ledger.backup(input, &mut |chunk: Vec<u8>| {
+        let written = write_file(&mut |chunk: Vec<u8>| {
             bytes += chunk.len() as u64;
             let is_read = writer.write_all(&chunk).is_ok();
             is_wanted = write(chunk);
@@ -163,14 +174,16 @@ fn write_with_report(
     if !is_wanted {
         return Ok(());
     }
-    let BackupSummary { header, defect } = checked.map_err(io::Error::other)?;
+    let summary = checked.map_err(io::Error::other)?;
+    let header = &summary.header;
     let report = BackupReport {
         bytes,
         records: header.state.head.records,
+        references: summary.references.present,
         head: header.saved_head().to_string(),
         committed: header.committed,
         needed_secret: header.needed_secret().map(str::to_owned),
-        defect: defect.map(|defect| defect.to_string()),
+        defect: summary.problems().into_iter().next(),
     };
     write(format!("{}\n", serde_json::to_string(&report)?).into_bytes());
     Ok(())
@@ -184,7 +197,11 @@ mod tests {
     use crate::service::testing::TestService;
 
     async fn report_of(service: &Service) -> BackupReport {
-        let export = service.export(Consistency::Stale, None, ExportContent::BackupAndReport);
+        let export = service.export(
+            Consistency::Stale,
+            None,
+            ExportOptions { references: true, report: true },
+        );
         let (mut chunks, mut text) = (export.await.unwrap(), Vec::new());
         while let Some(chunk) = chunks.recv().await {
             text.extend(chunk.unwrap());

@@ -78,11 +78,6 @@ impl LedgerCopies {
         copies.map_ok(|copy| copy.cover_sha256).collect()
     }
 
-    /// Returns the position of a copy of each marked image that has detail, the oldest first.
-    pub fn marked_images(&self) -> Vec<u64> {
-        self.similar(&|_| Some(0)).into_iter().map(|image| image.position).collect()
-    }
-
     /// Returns true if the ledger has at least one copy.
     pub fn has_copies(&self) -> bool {
         self.images.watermark_ids().next().is_some()

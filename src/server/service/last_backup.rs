@@ -22,7 +22,8 @@ impl Service {
                 Ok(_) | Err(_) => None,
             };
             let newer_copies =
-                indexer.update(ledger)?.copies_after(head.unwrap_or_default().records);
+                indexer.update(ledger)?.copies_after(head.unwrap_or_default().records).count()
+                    as u64;
             Ok(LastBackup { exists: head.is_some(), newer_copies })
         })
         .await

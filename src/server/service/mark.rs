@@ -21,14 +21,15 @@ use stegcluster_imaging::{ImageError, parallel};
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
-use stegcluster_watermark::{CopyOptions, HostImage, MarkedCopy, WatermarkError};
+use stegcluster_watermark::{CopyOptions, HostImage, MarkedCopy, Reference, WatermarkError};
 
 use super::analysis::{Analysis, AnalysisJob, Ancestry};
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
-use super::references::no_reference;
+use super::references;
 use super::upload::InspectedImage;
 use super::{ResponseForm, Result, Service, ServiceError, cost};
+use crate::references::{ReferenceError, ReferenceFile, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
 
 const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
@@ -115,7 +116,6 @@ impl Service {
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, response_form };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
-        let ledger = index.ledger.clone();
         let job = self.analysis_job(&input.upload, pixel_digest, &index).await?;
         let (Analysis { ancestry, reference }, output) =
             self.analyse_and_copy(&input, key, job).await?;
@@ -140,23 +140,32 @@ impl Service {
             drop((copy, memory));
             WatermarkOutput { copy, memory, .. } = self.repeat_copy(&receipt.record, input).await?;
         }
-        let refusal = match reference {
-            Ok(Some(reference)) => {
-                self.keep_reference(receipt.record.clone(), reference, ledger).await?
-            }
-            Ok(None) => None,
-            Err(refusal) => Some(refusal),
-        };
+        let shortfall = self.share_reference(&receipt.record, reference).await;
         let MarkedCopy { file, robustness, checks, warnings } = copy;
         let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
         let mut warnings: Vec<Warning> =
             parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
-        warnings.extend(refusal.as_ref().map(no_reference));
+        warnings.extend(shortfall.as_ref().map(references::warning));
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
         if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
             warnings.push(Warning::new("only_ledger", ONLY_LEDGER));
         }
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
+    }
+
+    /// Waits until a majority has the `reference` of the original of `copy`, if that is new.
+    async fn share_reference(
+        &self,
+        copy: &Record,
+        reference: Result<Option<Reference>, ReferenceError>,
+    ) -> Option<Shortfall> {
+        let references = &self.deps().references;
+        let id = copy.reference_id()?;
+        match reference {
+            Ok(Some(made)) => references.spread(ReferenceFile::new(id, made)).await,
+            Ok(None) => references.join_spreading(id).await,
+            Err(refusal) => Some(Shortfall::Nowhere(refusal)),
+        }
     }
 
     /// Returns what must be found out about the image of `upload`.
@@ -168,11 +177,12 @@ impl Service {
     ) -> Result<AnalysisJob> {
         let sha256 = upload.sha256;
         let copies = Arc::clone(index);
+        let references = self.deps().references.clone();
         Ok(AnalysisJob {
             index: Arc::clone(index),
             sha256,
             recorded_parents: self.blocking(move || copies.recorded_parents(sha256)).await?,
-            wants_reference: self.wants_reference(pixel_digest).await,
+            wants_reference: self.blocking(move || references.should_make(pixel_digest)).await,
         })
     }
 

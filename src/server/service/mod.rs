@@ -7,6 +7,7 @@
 pub mod admin;
 mod analysis;
 mod backup;
+mod backup_references;
 mod codecs;
 mod copies;
 mod cost;
@@ -20,12 +21,11 @@ mod keys;
 mod last_backup;
 mod listing;
 mod mark;
-mod missing_references;
 mod originals;
 mod program;
 mod recipients;
 mod records;
-pub mod references;
+mod references;
 mod seed;
 mod stats;
 mod status;
@@ -35,6 +35,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod trace;
+pub mod trace_request;
 mod trace_response;
 mod upload;
 mod visitor_quota;
@@ -46,7 +47,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-pub use self::backup::ExportContent;
+pub use self::backup::ExportOptions;
 pub use self::cost::ResponseForm;
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{ProgramError, QuotaError, Result, ServiceError};
@@ -55,7 +56,8 @@ pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
 pub use self::status::NotReady;
-pub use self::trace::TraceRequest;
+pub use self::trace::Tracer;
+pub use self::trace_request::TraceRequest;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
@@ -76,7 +78,7 @@ use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::codecs::WatermarkCodecs;
 use self::visitor_quota::VisitorQuota;
-use crate::references::ReferenceStore;
+use crate::references::References;
 use crate::scheduler::{Requester, Reservation, Scheduler, SchedulerError};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
@@ -101,8 +103,7 @@ pub struct ServiceDeps {
     pub default_cover: Bytes,
     /// The cover cache, which embeds and watermarks share.
     pub covers: CoverCache,
-    /// `None` if the references are turned off.
-    pub references: Option<ReferenceStore>,
+    pub references: References,
     pub metrics: Arc<Metrics>,
     /// Request rate and latency. Written by `http`, and read by `node` for the status.
     pub stats: RequestStats,

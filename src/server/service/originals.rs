@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
 use stegcluster_imaging::ImageError;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{Original, Reference};
 
 use super::copies::LedgerCopies;
-use super::references::NodeArchive;
+use super::references::make_if_missing;
 use super::upload::InspectedImage;
 use super::{Result, Service, ServiceError, cost};
 use crate::references::ReferenceError;
@@ -26,7 +27,12 @@ impl OfferedFile {
         let known = |marked_as| {
             let recorded = index.ledger.recorded_pixel_digest(marked_as)?;
             let other_pixel_digest = recorded.filter(|it| *it != self.pixel_digest);
-            Ok(KnownOriginal { upload: Arc::clone(&self.upload), marked_as, other_pixel_digest })
+            Ok(KnownOriginal {
+                upload: Arc::clone(&self.upload),
+                marked_as,
+                reference_id: recorded.unwrap_or(marked_as),
+                other_pixel_digest,
+            })
         };
         index.marked_files(self.upload.sha256, self.pixel_digest)?.into_iter().map(known).collect()
     }
@@ -38,6 +44,7 @@ pub(super) struct KnownOriginal {
     pub upload: Arc<InspectedImage>,
     /// The SHA-256 that the file had then.
     pub marked_as: Digest,
+    pub reference_id: Digest,
     /// The pixel digest in the records of that file, unless it is the upload's.
     other_pixel_digest: Option<Digest>,
 }
@@ -63,8 +70,8 @@ impl KnownOriginal {
 }
 
 impl Service {
-    /// Stores the reference of the original in `file`, unless this node has it. Returns why it was
-    /// not stored.
+    /// Makes the reference of the original in `file` for all members, unless this node has it.
+    /// Returns why no member has stored it.
     ///
     /// # Errors
     /// No copy was marked from the pixels of this file.
@@ -85,18 +92,21 @@ impl Service {
             Err(if is_copy { ServiceError::MarkedCopy } else { ServiceError::NeverMarked })
         };
         let (index, originals) = self.blocking(find).await?;
-        let Some(store) = self.deps().references.clone() else {
+        let references = self.deps().references.clone();
+        if references.store().is_none() {
             return Ok(Some(ReferenceError::TurnedOff));
-        };
+        }
         let cost = cost::trace(originals[0].upload.file.info(), &[]);
-        let add = move |_| {
-            let archive = NodeArchive { store: &store, copies: &index };
-            let add = |it: &KnownOriginal| {
-                archive.add_if_missing(it.marked_as, || Ok(Reference::new(&it.open()?)))
+        let make = move |_| {
+            let make = |it: &KnownOriginal| {
+                let reference = || Ok(Reference::new(&it.open()?));
+                make_if_missing(&references, &index.ledger, it.marked_as, reference)
             };
-            originals.iter().map(add).find_map(Result::transpose).transpose()
+            // Files that differ only in their metadata share a reference.
+            let distinct = originals.iter().unique_by(|it| it.reference_id);
+            distinct.map(make).flatten_ok().collect::<Result<Vec<_>>>()
         };
-        self.run_job(cost, add).await?
+        Ok(self.spread_all(self.run_job(cost, make).await??).await)
     }
 
     pub(super) async fn inspect_original(&self, file: Bytes) -> Result<OfferedFile> {

@@ -1,28 +1,20 @@
-//! Decides which references this node keeps, and gives the tracer access to them.
-//!
-//! A node keeps the reference of an image from its first copy on, or from when somebody sends its
-//! original. It removes the reference once every copy of that image has an erased recipient. A
-//! copy of a copy counts too, because its trace needs the first original.
-
-use std::collections::BTreeSet;
-use std::io;
+//! Gives the tracer access to the references, and tells a client which ones are missing.
 
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{Archive, IndexEntry, Reference};
 
-use super::copies::LedgerCopies;
 use super::{Result, Service};
-use crate::references::{ReferenceError, ReferenceStore};
+use crate::references::wanted::{current_id, is_wanted};
+use crate::references::{ReferenceError, ReferenceFile, ReferenceStore, References, Shortfall};
 
 /// The references of this node, with the ledger that says which files they stand for.
 pub(super) struct NodeArchive<'a> {
     pub store: &'a ReferenceStore,
-    pub copies: &'a LedgerCopies,
+    pub ledger: &'a Ledger,
 }
 
 impl Archive for NodeArchive<'_> {
@@ -33,40 +25,39 @@ impl Archive for NodeArchive<'_> {
     }
 
     fn reference(&self, id: Digest) -> Option<Reference> {
-        self.store.read(id)
+        self.store.read(id).map(ReferenceFile::into_reference)
     }
 
     fn id_of(&self, original: Digest) -> Result<Digest, StoreError> {
-        current_id(&self.copies.ledger, original)
+        current_id(self.ledger, original)
     }
 
     fn originals_of(&self, id: Digest) -> Result<Vec<Digest>, StoreError> {
-        let files = self.copies.ledger.copies_of(id).map_ok(|copy| copy.cover_sha256);
+        let files = self.ledger.copies_of(id).map_ok(|copy| copy.cover_sha256);
         files.process_results(|files| files.unique().collect())
     }
 }
 
-impl NodeArchive<'_> {
-    /// Stores the reference of the marked `file`, unless this node has it or must not keep it.
-    /// `make` is called only if the reference is needed. Returns why a needed one was not stored.
-    pub fn add_if_missing(
-        &self,
-        file: Digest,
-        make: impl FnOnce() -> Result<Reference>,
-    ) -> Result<Option<ReferenceError>> {
-        let ledger = &self.copies.ledger;
-        let id = self.id_of(file)?;
-        if self.store.read(id).is_some() || recipients(ledger, id)? != Recipients::Known {
-            return Ok(None);
-        }
-        if let Err(error) = self.store.check_free_space() {
-            return Ok(Some(error));
-        }
-        let added = self.store.add(id, &make()?);
-        // An erasure may have overtaken this request.
-        remove_if_erased(self.store, ledger, id)?;
-        Ok(added.err())
+/// A reference that was made from a client's original, or why none was made although it is missing.
+pub(super) type NewReference = Result<ReferenceFile, ReferenceError>;
+
+/// Calls `make` for the reference of the marked `file`, unless this node has it or the ledger does
+/// not want it. Blocks on the disk.
+pub(super) fn make_if_missing(
+    references: &References,
+    ledger: &Ledger,
+    file: Digest,
+    make: impl FnOnce() -> Result<Reference>,
+) -> Result<Option<NewReference>> {
+    let id = current_id(ledger, file)?;
+    if !is_wanted(ledger, id)? {
+        return Ok(None);
     }
+    Ok(match references.should_make(id) {
+        Ok(true) => Some(Ok(ReferenceFile::new(id, make()?))),
+        Ok(false) => None,
+        Err(refusal) => Some(Err(refusal)),
+    })
 }
 
 impl Service {
@@ -78,19 +69,16 @@ impl Service {
         must_verify: bool,
         consistency: Consistency,
     ) -> Result<Vec<Digest>> {
-        let store = self.deps().references.clone();
+        let store = self.deps().references.store().cloned();
+        let held = self.deps().references.held().await;
         let find = move |ledger: &Ledger| {
             let mut missing = Vec::new();
             let has = |id| match &store {
                 Some(store) if must_verify => store.read(id).is_some(),
-                Some(store) => store.contains(id),
-                None => false,
+                Some(_) | None => held.contains(&id),
             };
             for id in ids {
-                if !has(id)
-                    && recipients(ledger, id)? == Recipients::Known
-                    && !has(current_id(ledger, id)?)
-                {
+                if !has(id) && is_wanted(ledger, id)? && !has(current_id(ledger, id)?) {
                     missing.push(id);
                 }
             }
@@ -99,126 +87,38 @@ impl Service {
         self.read(consistency, find).await
     }
 
-    /// Returns true if a copy of the image with the reference `id` should make that reference.
-    ///
-    /// # Errors
-    /// It should, but the disk has no room.
-    pub(super) async fn wants_reference(&self, id: Digest) -> Result<bool, ReferenceError> {
-        let Some(store) = self.deps().references.clone() else { return Ok(false) };
-        let check = move || match store.read(id) {
-            Some(_) => Ok(false),
-            None => store.check_free_space().map(|()| true),
+    /// Gives the references of a client's originals to all members. Returns why one of them is on no
+    /// member.
+    pub(super) async fn spread_all(&self, made: Vec<NewReference>) -> Option<ReferenceError> {
+        let spread = async |reference: NewReference| match reference {
+            Ok(file) => match self.deps().references.spread(file).await? {
+                Shortfall::Nowhere(refusal) => Some(refusal),
+                Shortfall::Minority => None,
+            },
+            Err(refusal) => Some(refusal),
         };
-        self.blocking(check).await
-    }
-
-    /// Stores the `reference` of the original of `copy`, whose record is committed. Runs to
-    /// completion even if this future is dropped. Returns why it was not stored.
-    pub(super) async fn keep_reference(
-        &self,
-        copy: Record,
-        reference: Reference,
-        ledger: Ledger,
-    ) -> Result<Option<ReferenceError>> {
-        let (Some(store), Some(id)) = (self.deps().references.clone(), copy.reference_id()) else {
-            return Ok(None);
-        };
-        let keep = move || {
-            let added = store.add(id, &reference);
-            // An erasure may have overtaken this request. If this node has not applied the copy
-            // yet, it applies that erasure later too.
-            if ledger.get(&copy.id)?.is_some() {
-                remove_if_erased(&store, &ledger, id)?;
-            }
-            Ok(added.err())
-        };
-        self.blocking(keep).await
+        futures_util::future::join_all(made.into_iter().map(spread))
+            .await
+            .into_iter()
+            .flatten()
+            .next()
     }
 }
 
-/// Returns the id under which the reference of an original is stored. `digest` is its SHA-256 or its
-/// pixel digest. The newest copy decides, because an old record has no pixel digest.
-pub(super) fn current_id(ledger: &Ledger, digest: Digest) -> Result<Digest, StoreError> {
-    Ok(ledger.recorded_pixel_digest(digest)?.unwrap_or(digest))
-}
-
-/// Returns the warning that this node has not kept the reference of an image.
-pub(super) fn no_reference(cause: &ReferenceError) -> Warning {
-    let message = format!(
-        "the node keeps no reference of the image, because {cause}. Keep the original: a trace of a \
-         small or edited leak needs it"
-    );
-    Warning::new("no_reference", message)
-}
-
-/// Why [`remove_erased`] failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RemovalError {
-    #[error(transparent)]
-    Ledger(#[from] StoreError),
-    #[error(transparent)]
-    Disk(#[from] io::Error),
-}
-
-/// Removes each reference whose copies all have an erased recipient. Blocks on the disk.
-pub fn remove_erased(store: &ReferenceStore, ledger: &Ledger) -> Result<(), RemovalError> {
-    let mut erased = Vec::new();
-    for id in store.ids()? {
-        if recipients(ledger, id)? == Recipients::Erased {
-            erased.push(id);
-        }
+/// Returns the warning that a majority does not have the reference of an image.
+pub(super) fn warning(shortfall: &Shortfall) -> Warning {
+    const ADVICE: &str = "Keep the original: a trace of a small or edited leak";
+    match shortfall {
+        Shortfall::Nowhere(cause) => Warning::new(
+            "no_reference",
+            format!("the node keeps no reference of the image, because {cause}. {ADVICE} needs it"),
+        ),
+        Shortfall::Minority => Warning::new(
+            "reference_not_replicated",
+            format!(
+                "most members do not have the reference of the image yet, so the loss of one machine \
+                 may lose it. {ADVICE} would then need it"
+            ),
+        ),
     }
-    Ok(store.remove(&erased)?)
-}
-
-fn remove_if_erased(store: &ReferenceStore, ledger: &Ledger, id: Digest) -> Result<()> {
-    if recipients(ledger, id)? == Recipients::Erased
-        && let Err(cause) = store.remove(&[id])
-    {
-        tracing::warn!(%cause, "cannot delete the reference of an erased recipient's image");
-    }
-    Ok(())
-}
-
-/// What the ledger says about the recipients of one image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Recipients {
-    /// It has no copy. A node that is catching up may get one later.
-    None,
-    Erased,
-    /// At least one is not erased.
-    Known,
-}
-
-fn recipients(ledger: &Ledger, id: Digest) -> Result<Recipients, StoreError> {
-    let mut files = BTreeSet::new();
-    for copy in ledger.copies_of(id) {
-        let copy = copy?;
-        if has_recipient(&copy) {
-            return Ok(Recipients::Known);
-        }
-        files.insert(copy.cover_sha256);
-    }
-    if files.is_empty() {
-        return Ok(Recipients::None);
-    }
-    // These files may have older copies without a pixel digest, and copies of their copies.
-    let mut waiting = Vec::from_iter(files.clone());
-    while let Some(file) = waiting.pop() {
-        for record in ledger.records_of(file) {
-            let record = record?;
-            let is_child = record.parents().iter().any(|parent| parent.image == file);
-            if (is_child || record.cover_sha256 == file) && has_recipient(&record) {
-                return Ok(Recipients::Known);
-            }
-            if is_child && files.insert(record.cover_sha256) {
-                waiting.push(record.cover_sha256);
-            }
-        }
-    }
-    Ok(Recipients::Erased)
-}
-
-pub(super) fn has_recipient(copy: &Record) -> bool {
-    copy.mark.as_ref().is_some_and(|mark| mark.recipient.is_some())
 }

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
-use crate::references::ReferenceStore;
+use crate::references::{ReferenceStore, References};
 use crate::scheduler::{Scheduler, SchedulerLimits};
 
 /// How long the status of a [`TestService`] is current.
@@ -142,6 +142,9 @@ impl TestService {
         }));
         let (admin, operations) = AdminHandle::channel(4);
         let data_dir = tempfile::tempdir().unwrap();
+        std::fs::write(data_dir.path().join(stegcluster_config::datadir::IDENTITY_FILE), "")
+            .unwrap();
+        let store = Some(ReferenceStore::new(data_dir.path(), 0));
         let service = Service::new(ServiceDeps {
             rt: rt.clone(),
             node: node.clone(),
@@ -150,7 +153,7 @@ impl TestService {
             scheduler: scheduler(&rt, &metrics),
             default_cover: default_cover(),
             covers: CoverCache::new(64 * 1024 * 1024),
-            references: Some(ReferenceStore::new(data_dir.path(), 0)),
+            references: References::new(store, ledger.clone(), Default::default(), rt.clone()),
             metrics,
             stats: RequestStats::default(),
             status: status_rx,

@@ -1,8 +1,8 @@
 //! Traces a file to the copies from which it was made.
 
-use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::limits::REFERENCE_FETCH_TIMEOUT;
 use stegcluster_api::record::{ChainHead, WatermarkId};
 use stegcluster_api::trace::{SearchedOriginals, TraceResponse};
 use stegcluster_imaging::ImageError;
@@ -15,25 +15,23 @@ use stegcluster_watermark::{
 };
 
 use super::copies::LedgerCopies;
-use super::missing_references::MissingReferences;
 use super::originals::{KnownOriginal, OfferedFile};
-use super::references::{NodeArchive, no_reference};
+use super::references::{self, NodeArchive, make_if_missing};
+use super::trace_request::{TraceRequest, forward};
 use super::trace_response::{
     ExactMatch, Origin, describe, mention_unread_nodes, response, with_exact_record,
 };
 use super::upload::InspectedImage;
 use super::{Result, Service, ServiceError, cost};
+use crate::references::{ReferenceStore, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
 
-/// A request to trace an image.
-#[derive(Clone)]
-pub struct TraceRequest {
-    pub image: Bytes,
-    /// Files from which copies may have been made.
-    pub originals: Vec<Bytes>,
-    /// True if the trace must use none of this node's references.
-    pub is_blind: bool,
-    pub consistency: Consistency,
+/// Which node may do a trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tracer {
+    /// A peer may, if it has references that this node lacks.
+    AnyMember,
+    ThisNode,
 }
 
 /// What a search needs besides the originals.
@@ -60,7 +58,12 @@ struct Traced {
 impl Service {
     /// Looks up the exact file, and searches the image for watermarks.
     pub async fn trace(&self, request: TraceRequest) -> Result<TraceResponse> {
-        Ok(self.trace_files(request).await?.response)
+        self.trace_on(Tracer::AnyMember, request).await
+    }
+
+    /// Like [`Self::trace`], on the node that `tracer` allows.
+    pub async fn trace_on(&self, tracer: Tracer, request: TraceRequest) -> Result<TraceResponse> {
+        Ok(self.trace_intact(tracer, request).await?.response)
     }
 
     /// Like [`Self::trace`], but returns a web page about the file `name`, and the page's memory.
@@ -69,7 +72,8 @@ impl Service {
         request: TraceRequest,
         name: String,
     ) -> Result<(String, Reservation)> {
-        let Traced { response, info, mut originals } = self.trace_files(request.clone()).await?;
+        let Traced { response, info, mut originals } =
+            self.trace_intact(Tracer::AnyMember, request.clone()).await?;
         let TraceRequest { image, consistency, .. } = request;
         originals
             .retain(|file| response.images.iter().any(|it| it.original_sha256 == file.marked_as));
@@ -94,8 +98,43 @@ impl Service {
         self.run_job(cost::report(&infos), write).await
     }
 
-    async fn trace_files(&self, request: TraceRequest) -> Result<Traced> {
-        let TraceRequest { image, originals, is_blind, consistency } = request;
+    /// Like [`Self::trace_files`], but repeats a trace that has met an unusable reference which a peer
+    /// has.
+    async fn trace_intact(&self, tracer: Tracer, request: TraceRequest) -> Result<Traced> {
+        let references = &self.deps().references;
+        let losses = || references.store().map(ReferenceStore::losses);
+        let losses_before = losses();
+        let traced = self.trace_files(tracer, &request).await?;
+        if losses() == losses_before || references.peers_count() == 0 {
+            return Ok(traced);
+        }
+        self.trace_files(tracer, &request).await
+    }
+
+    /// Gets the references that this node lacks and a peer has. Returns the result of the trace if
+    /// that peer has done it instead.
+    async fn fetch_or_forward(
+        &self,
+        tracer: Tracer,
+        request: &TraceRequest,
+    ) -> Result<Option<TraceResponse>> {
+        let references = &self.deps().references;
+        let lacking = references.fetch_few().await?;
+        if lacking.is_empty() {
+            return Ok(None);
+        }
+        if tracer == Tracer::AnyMember
+            && let Some(peer) = references.better_peer(&lacking).await
+            && let Some(response) = forward(&peer, request).await
+        {
+            return Ok(Some(response));
+        }
+        references.fetch(&lacking, REFERENCE_FETCH_TIMEOUT).await?;
+        Ok(None)
+    }
+
+    async fn trace_files(&self, tracer: Tracer, request: &TraceRequest) -> Result<Traced> {
+        let TraceRequest { image, originals, is_blind, consistency } = request.clone();
         let sha256 = self.digest(&image).await;
         let index = self.copy_index(consistency).await?;
         let mut offered = Vec::new();
@@ -114,6 +153,12 @@ impl Service {
         let Lookup { head, exact, originals, unknown } = lookup;
         let probed = self.probe(image).await;
         let info = probed.as_ref().ok().map(|file| *file.info());
+        if probed.is_ok()
+            && !is_blind
+            && let Some(response) = self.fetch_or_forward(tracer, request).await?
+        {
+            return Ok(Traced { response, info, originals });
+        }
         let unsearched = |warnings| {
             (TraceResponse { warnings, ..response(sha256) }, SearchedOriginals::default())
         };
@@ -156,19 +201,18 @@ impl Service {
     }
 
     /// Searches the image on a codec thread, with each of the `originals`, and with the references
-    /// that it needs. Also keeps a reference of each of the `originals`.
+    /// that it needs. Also makes the missing references of the `originals`.
     async fn search(&self, input: SearchInput, originals: Vec<KnownOriginal>) -> Result<Searched> {
-        let store = if input.is_blind { None } else { self.deps().references.clone() };
+        let references = self.deps().references.clone();
+        let store = if input.is_blind { None } else { references.store().cloned() };
+        let has_originals = !originals.is_empty();
         let cost = cost::trace(input.image.file.info(), &infos_of(&originals));
         let spare_bytes = self.deps().scheduler.jobs.bytes().saturating_sub(cost);
         let layers_max = if store.is_some() { cost::reference_layers(spare_bytes) } else { 0 };
         let cost = cost + layers_max as u64 * cost::ORIGINAL_BYTES;
         let cache = self.deps().covers.clone();
-        let status = self.status();
-        let members = status.nodes.iter().map(|node| node.id.clone());
-        let other_members = members.filter(|id| *id != self.deps().node).collect_vec();
         let search = move |_: Reservation| {
-            let SearchInput { image, exact, index, is_blind } = &input;
+            let SearchInput { image, exact, index, .. } = &input;
             let open = |it: &KnownOriginal| cache.get_or_load(it.cache_key(), || it.open());
             let opened: Vec<_> = originals.iter().map(open).try_collect()?;
             let suspect = match originals.is_empty() && store.is_none() {
@@ -178,32 +222,32 @@ impl Service {
             let exact = exact.map(|id| id.0);
             let query =
                 Query { suspect: &suspect, originals: &opened, exact, effort: Effort::Full };
-            let mut refusal = None;
+            let mut made = Vec::new();
             let findings = match &store {
                 Some(store) => {
-                    let archive = NodeArchive { store, copies: index };
-                    for (known, original) in originals.iter().zip(&opened) {
+                    let ledger = &index.ledger;
+                    let pairs = originals.iter().zip(&opened);
+                    for (known, original) in pairs.unique_by(|(known, _)| known.reference_id) {
                         let make = || Ok(Reference::new(original));
-                        refusal = archive.add_if_missing(known.marked_as, make)?.or(refusal);
+                        made.extend(make_if_missing(&references, ledger, known.marked_as, make)?);
                     }
-                    trace_with_references(index, query, &archive, layers_max)?
+                    trace_with_references(index, query, &NodeArchive { store, ledger }, layers_max)?
                 }
                 None => stegcluster_watermark::trace(index, query)?,
             };
-            let mut response = describe(&findings, &suspect, image.sha256, index)?;
-            response.warnings.extend(refusal.as_ref().map(no_reference));
-            let files = findings.originals;
-            let mut are_all = !originals.is_empty();
-            if !is_blind {
-                let missing = MissingReferences::find(&response, &files, store.as_ref(), index)?;
-                response.warnings.extend(missing.warning(&other_members, index)?);
-                are_all |= layers_max > 0 && missing.is_empty();
-            }
-            Ok((response, SearchedOriginals { files, are_all }))
+            let response = describe(&findings, &suspect, image.sha256, index)?;
+            Ok::<_, ServiceError>((response, findings.originals, made))
         };
         let searched = self.run_job(cost, search).await;
         self.update_cache_metrics();
-        searched?
+        let (mut response, files, made) = searched??;
+        let refusal = self.spread_all(made).await;
+        response.warnings.extend(refusal.map(|it| references::warning(&Shortfall::Nowhere(it))));
+        // Only a result without any image depends on the references of all images.
+        let is_empty = response.images.is_empty() && response.leads.is_empty();
+        let are_all = has_originals
+            || (layers_max > 0 && is_empty && self.deps().references.missing().await?.is_empty());
+        Ok((response, SearchedOriginals { files, are_all }))
     }
 }
 

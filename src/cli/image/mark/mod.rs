@@ -57,8 +57,7 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// cropping or a screenshot. To store the record, the cluster needs a quorum: more than half of its
 /// voting nodes must run and reach each other. Without a quorum, no copy is made.
 ///
-/// The node keeps a reference of each image, which is a reduced version that makes traces stronger.
-/// Keep your originals too, because a backup has no references.
+/// Every node keeps a reference of each image, which is a reduced version that makes traces stronger.
 ///
 /// On one machine, you need no server. If it has no ledger yet, the command asks whether to begin one.
 ///
@@ -74,9 +73,9 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// a command makes only the missing copies. If two copies would get the same path, the command
 /// makes no copies at all.
 ///
-/// The command prefers your own node on this machine. Otherwise your images go only to nodes that
-/// you have named (as with --servers), and to nodes that use HTTPS. To use a node on another
-/// machine, you normally need a token (--token-file).
+/// Your images go only to your own node on this machine, to nodes that you have named (as with
+/// --servers), and to nodes that use HTTPS. To use a node on another machine, you normally need a
+/// token (--token-file).
 ///
 /// `mark` tests whether it can read each watermark: in the copy as an image viewer displays it,
 /// after a simulated upload, and after a change of brightness. If the watermark is weak, the copy

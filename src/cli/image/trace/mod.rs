@@ -18,7 +18,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::trace::{MatchKind, REFERENCE_ELSEWHERE, TraceResponse};
+use stegcluster_api::trace::{MatchKind, TraceResponse};
 use stegcluster_imaging::format;
 use stegcluster_ops::advice;
 use stegcluster_ops::client::Client;
@@ -46,10 +46,9 @@ const BLIND_CAVEAT: &str = "no original was used, so the check for forgeries was
 /// not prove who leaked it: anybody who has the copy, or a published version of it, can forge such
 /// a leak. Weaker evidence is labelled as a "lead", which is only a hint.
 ///
-/// The node that has marked an image keeps a reference of it, which is a reduced version of the
-/// original. That helps to trace leaks that are small, photographed from a screen, or heavily
-/// edited. So trace with the node that has marked. If a node lacks a reference, as after a restore,
-/// pass --original.
+/// Every node keeps a reference of each marked image, which is a reduced version of the original.
+/// That helps to trace leaks that are small, photographed from a screen, or heavily edited. If the
+/// cluster lacks a reference, the result asks for --original.
 ///
 /// Reads JPEG, PNG, WebP, HEIC, AVIF, JPEG XL, TIFF, GIF and BMP. In a directory, it recognises
 /// images by their content, and names the files that it skips. It only counts the images in which
@@ -69,7 +68,7 @@ pub struct TraceArgs {
     files: Vec<PathBuf>,
     /// Your unmarked original, or a directory of originals; may be repeated
     ///
-    /// The pixels must be unchanged, but metadata such as keywords may differ. The node keeps a
+    /// The pixels must be unchanged, but metadata such as keywords may differ. The cluster keeps a
     /// reference of each file from which a copy was marked, so later traces do not need this flag.
     /// Of more than three files, it searches only for those that the leak resembles. A node that
     /// keeps no references takes at most 16.
@@ -126,7 +125,6 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
     let cluster = args.servers.ledger_cluster()?;
-    // The requests stay with one node, because each has references of its own.
     let client = watermark_client(&cluster)?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut originals = match args.originals.is_empty() {
@@ -194,10 +192,8 @@ impl Tracer<'_> {
         let mut result = ImageResult::new(&response);
         let is_miss = response.matched == MatchKind::None && !response.ledger_empty;
         let is_only_counted = self.has_overview && source == Source::Directory && is_miss;
-        let mut warnings = response.warnings.clone();
+        let warnings = response.warnings.clone();
         if is_only_counted {
-            let general = warnings.extract_if(.., |warning| warning.code == REFERENCE_ELSEWHERE);
-            result.advice.extend(general.map(|warning| warning.message));
             result.advice.extend(self.remedy(&response).map(overview::advice_for_misses));
         }
         if args.blind {

@@ -25,19 +25,20 @@ use crate::flags::servers::{ServersArgs, connect, require_quorum};
 use crate::output;
 use crate::output::destination::Destination;
 
-/// Back up the ledger and the watermark keys to a file
+/// Back up the ledger, the watermark keys and the references to a file
 ///
 /// The ledger is the cluster's database, with a record of who got each marked copy. The cluster
 /// stays online during the backup. Run this on the machine of a member. On another machine, it
 /// needs a token with the role admin, from the file of `serve --tokens`.
 ///
-/// By default, the file is all that a restore needs, so whoever has it can forge copies. The
-/// watermark keys in it are encrypted only if you give this command or the nodes a
-/// --cluster-secret-file. A restore then needs that file too. The command also prints the backup's
-/// head, a hash of its content. Keep the head apart from the backup, for `backup verify --head`.
+/// By default, the file is all that a restore needs. So whoever has it can forge copies, and gets a
+/// reduced version of each unmarked image, its reference. The watermark keys and the references are
+/// encrypted only if you give this command or the nodes a --cluster-secret-file. A restore then
+/// needs that file too. The command also prints the backup's head, a hash of its content. Keep the
+/// head apart from the backup, for `backup verify --head`.
 ///
-/// Exit code 0 means that the backup has all keys, and all records that the reachable nodes had
-/// confirmed as stored. If something is missing, the exit code is 1, and the rest is saved as
+/// Exit code 0 means that the backup has all keys, and all records and references that the reachable
+/// nodes had. If something is missing, the exit code is 1, and the rest is saved as
 /// FILE.incomplete.
 ///
 /// If a node's files were deleted while it runs, you can still back it up, because the node keeps
@@ -61,7 +62,11 @@ pub struct CreateArgs {
     /// the voting nodes). That node may lack the newest records
     #[arg(long)]
     stale: bool,
-    /// Encrypt the watermark keys with the secret in this file, which you keep elsewhere.
+    /// Leave out the references, which take about 400 kB for each image. The restored ledger then
+    /// needs the originals for small leaks, and for the check for forgeries
+    #[arg(long)]
+    no_references: bool,
+    /// Encrypt the keys and the references with the secret in this file, which you keep elsewhere.
     /// `openssl rand -hex 32` makes a secret [default: the nodes' --cluster-secret-file, if any]
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -81,6 +86,9 @@ struct CreatedBackup<'a> {
     /// The value for `backup verify --head`.
     head: String,
     watermark_keys: usize,
+    references: u64,
+    /// The marked images that have no reference in the file.
+    images_without_reference: u64,
     /// The fingerprint of the secret that a restore needs, if it needs one.
     secret_fingerprint: Option<&'a str>,
     /// What an incomplete backup lacks.
@@ -131,8 +139,10 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
     temporary.file().rewind().with_context(context)?;
     let mut reader = BufReader::new(temporary.file());
-    let BackupSummary { header, defect } =
+    let summary =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
+    let mut problems = summary.problems();
+    let BackupSummary { header, references, .. } = summary;
     if let Some((secret, used)) = secret.as_ref().zip(header.secret_fingerprint.as_ref())
         && secret.fingerprint() != *used
     {
@@ -151,7 +161,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let (source, others): (Vec<_>, Vec<_>) =
         members.iter().partition(|member| member.server.as_ref() == Some(server));
-    let mut problems = Vec::from_iter(defect.map(|defect| defect.to_string()));
     problems.extend(others.iter().filter_map(|other| missing_records(&other.status, &header)));
 
     // An incomplete backup is better than none, but must not replace a complete one.
@@ -173,6 +182,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         bytes,
         head: header.saved_head().to_string(),
         watermark_keys: header.key_ids.len(),
+        references: references.present,
+        images_without_reference: references.missing,
         secret_fingerprint: header.needed_secret(),
         problems: &problems,
     };
@@ -181,6 +192,9 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let head = verify::describe_head(&header);
     let out = out.describe();
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
+    if let Some(line) = verify::describe_references(references) {
+        output::print(&format!("{line}\n"));
+    }
     print_keys(&header, source.first().copied(), args.secret_file.as_deref());
     if (args.stale || without_files.contains(server)) && !others.is_empty() {
         output::eprint(
@@ -234,7 +248,7 @@ fn download<'a>(
         let is_stale = args.stale || without_files.contains(server);
         let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
         let mut sink = Sink { file, error: None };
-        let result = client.ledger(server, consistency, secret, &mut sink);
+        let result = client.ledger(server, consistency, secret, !args.no_references, &mut sink);
         sink.error.map_or(Ok(()), Err)?;
         match result {
             Ok(bytes) => return Ok(Ok((server, bytes))),
@@ -350,9 +364,10 @@ fn print_keys(header: &BackupHeader, source: Option<&MemberState>, given: Option
     }
     let keys = counted(header.key_ids.len(), "watermark key");
     let Some(fingerprint) = header.needed_secret() else {
+        let images = if header.references { ", and see the unmarked images" } else { "" };
         return output::print(&format!(
             "the file is enough to restore the records and {keys}, so whoever has it can forge \
-             copies\n"
+             copies{images}\n"
         ));
     };
     let of_node = || {

@@ -2,6 +2,7 @@
 //! module.
 
 mod create;
+mod reference_upload;
 mod restore;
 mod verify;
 

@@ -1,4 +1,4 @@
-//! `stegcluster backup restore`: adds a backup's keys and records to a ledger.
+//! `stegcluster backup restore`: adds a backup's keys, records and references to a ledger.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
+use serde::Serialize;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use stegcluster_api::record::Record;
-use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, Entry};
 use stegcluster_ops::client::Client;
 
+use super::reference_upload::ReferenceUpload;
+use super::verify::ReferenceOpener;
 use super::{tell_single_node, verify};
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
@@ -21,10 +24,11 @@ use crate::flags::servers::{ServersArgs, connect, require_quorum};
 use crate::on_demand::InitArgs;
 use crate::{interrupt, output};
 
-/// Restore keys and records from a backup
+/// Restore keys, records and references from a backup
 ///
 /// The whole file is verified first. The command then adds the keys and records that the cluster
 /// lacks, in their original order. So an empty cluster ends up with the same records as the backup.
+/// The references come last, and one node passes them on to the others.
 ///
 /// Records that the cluster already has stay as they are, with one exception: if the backup says
 /// that a recipient's name was erased, the cluster erases it too. It is safe to rerun the command
@@ -59,15 +63,24 @@ pub struct RestoreArgs {
     json: bool,
 }
 
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Restored<'a> {
+    #[serde(flatten)]
+    records: &'a RestoreResponse,
+    /// The references of the backup that the cluster has now.
+    references: u64,
+}
+
 /// Timeout for adding one page of records.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Verifies the backup, then adds its keys, and then its records.
+/// Verifies the backup, then adds its keys, its records and its references.
 pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let file = args.file.escaped();
     let context = || format!("cannot read {file}");
     let mut reader = BufReader::new(open_seekable(&args.file).with_context(context)?);
-    let BackupSummary { header, defect } =
+    let BackupSummary { header, defect, references } =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context(file.clone())?;
     reader.rewind().with_context(context)?;
     let mut code = exit::OK;
@@ -84,24 +97,41 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
+    // With --partial, the error of a wrong secret was just printed.
+    let opener = ReferenceOpener::new(&header, &args.file, args.secret_file.as_deref());
+    let mut reference_upload = ReferenceUpload::new(opener.unwrap_or(ReferenceOpener::Sealed));
 
     let head = header.state.head;
     // indicatif hides the bar if standard error is not a terminal.
-    let bar = ProgressBar::new(head.records);
+    let bar = ProgressBar::new(head.records + references.present);
     let mut upload = RecordUpload::default();
-    let sent = backup::read(&mut reader, &mut |record, _| {
+    let sent = backup::read_entries(&mut reader, &mut |_, entry| {
         ensure!(!interrupt::is_raised(), interrupt::error());
         bar.inc(1);
-        upload.push(&client, record)
+        match entry {
+            Entry::Record(record, _) => upload.push(&client, *record),
+            Entry::Reference(line) => {
+                // A node keeps only the references whose records it has.
+                if upload.page_records > 0 {
+                    upload.flush(&client)?;
+                }
+                reference_upload.push(&client, &line)
+            }
+        }
     });
-    sent.and_then(|_| upload.flush(&client)).with_context(|| {
+    let sent = sent.and_then(|_| upload.flush(&client));
+    sent.and_then(|()| reference_upload.flush(&client)).with_context(|| {
         format!("added at least {}; repeat the command", counted(upload.total.added, "record"))
     })?;
     bar.finish_and_clear();
+    if let Some(problem) = reference_upload.problem() {
+        code = output::fail(exit::FAILED, &problem);
+    }
     if code == exit::OK && upload.total.head == head.hash {
         tell_single_node(&cluster, &client, head);
     }
-    output::emit(args.json, &upload.total, |total| summary(&header, total))?;
+    let restored = Restored { records: &upload.total, references: reference_upload.stored() };
+    output::emit(args.json, &restored, |restored| summary(&header, restored))?;
     if upload.erased_names > 0 {
         let names = counted(upload.erased_names, "name");
         output::eprint(&format!("the backup records the erasure of {names}"));
@@ -137,15 +167,19 @@ fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> R
     Ok(())
 }
 
-fn summary(header: &BackupHeader, total: &RestoreResponse) -> String {
-    let RestoreResponse { added, present, conflicts, head, .. } = total;
+fn summary(header: &BackupHeader, restored: &Restored<'_>) -> String {
+    let RestoreResponse { added, present, conflicts, head, .. } = restored.records;
+    let references = match header.references {
+        true => format!("{} restored\n", counted(restored.references, "reference")),
+        false => String::new(),
+    };
     let verdict = match *head == header.state.head.hash {
         true => "as in the backup",
         false => "not the backup's, because the ledger was not empty or has other records now",
     };
     format!(
         "{}: {added} added, {present} already there, {} in conflict\n\
-         head {head}, {verdict}\n",
+         {references}head {head}, {verdict}\n",
         counted(header.state.head.records, "record"),
         conflicts.len()
     )

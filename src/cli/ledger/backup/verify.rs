@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
-use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, SavedHead};
+use stegcluster_cluster::ledger::backup::{
+    self, BackupHeader, BackupSummary, Entry, ReferenceCounts, ReferenceLine, SavedHead,
+    open_reference,
+};
 use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_server::ReferenceFile;
 use stegcluster_types::Digest;
 
 use crate::exit;
@@ -41,7 +45,7 @@ pub struct VerifyArgs {
     /// `status --json` checks only the records that existed at that time.
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
-    /// Also check that this secret decrypts the watermark keys
+    /// Also check that this secret decrypts the watermark keys and the references
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Print a line of JSON for each backup
@@ -57,6 +61,9 @@ struct Verification {
     watermark_keys: usize,
     /// True if the keys were read, with their secret if they need one.
     keys_decrypted: bool,
+    references: u64,
+    /// The marked images that have no reference in the file.
+    images_without_reference: u64,
     /// The fingerprint of the secret that a restore needs, if it needs one.
     secret_fingerprint: Option<String>,
     /// The number of records that the given head covers.
@@ -86,17 +93,30 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let mut reader = BufReader::new(files::open(path)?);
     let hash = args.head.as_ref().map(|head| head.hash);
     let mut later = (hash == Some(Digest::default())).then(LaterRecords::default);
-    let BackupSummary { header, defect } = backup::read(&mut reader, &mut |record, head| {
-        match &mut later {
-            Some(later) => later.add(record),
-            None => later = (hash == Some(head.hash)).then(LaterRecords::default),
+    let mut checker = None;
+    let mut visit = |header: &BackupHeader, entry: Entry<'_>| {
+        match (entry, &mut later) {
+            (Entry::Record(record, _), Some(later)) => later.add(*record),
+            (Entry::Record(_, head), None) => {
+                later = (hash == Some(head.hash)).then(LaterRecords::default);
+            }
+            (Entry::Reference(line), _) => {
+                if checker.is_none() {
+                    checker =
+                        Some(ReferenceOpener::new(header, path, args.secret_file.as_deref())?);
+                }
+                checker.as_ref().map(|checker| checker.check(&line)).transpose()?;
+            }
         }
         anyhow::Ok(())
-    })?;
+    };
+    let BackupSummary { header, defect, references } =
+        backup::read_entries(&mut reader, &mut visit)?;
     defect.map_or(Ok(()), Err)?;
     let records = header.state.head.records;
     let mut lines =
         vec![format!("{}, unchanged; {}", counted(records, "record"), describe_head(&header))];
+    lines.extend(describe_references(references));
     let keys = open_keys(&header, path, args.secret_file.as_deref())?;
     let key_count = counted(header.key_ids.len(), "watermark key");
     lines.push(match (header.needed_secret(), &keys) {
@@ -131,12 +151,17 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
             ));
         }
         lines.extend(check_head_keys(expected, &header, keys.is_some())?);
+        if references.present > 0 && header.needed_secret().is_none() {
+            lines.push("not covered: the references, which only a secret protects".to_owned());
+        }
     }
     Ok(Verification {
         records,
         head: header.saved_head().to_string(),
         watermark_keys: header.key_ids.len(),
         keys_decrypted: keys.is_some_and(|keys| !keys.is_empty()),
+        references: references.present,
+        images_without_reference: references.missing,
         secret_fingerprint: header.needed_secret().map(str::to_owned),
         covered_records,
         lines,
@@ -195,6 +220,52 @@ pub fn describe_head(header: &BackupHeader) -> String {
     }
 }
 
+/// Says how many references a backup has, unless it has no marked image.
+pub fn describe_references(counts: ReferenceCounts) -> Option<String> {
+    let present = counted(counts.present, "reference");
+    match (counts.present, counts.missing) {
+        (0, 0) => None,
+        (_, 0) => Some(format!("{present}; every image has one")),
+        (_, 1) => Some(format!("{present}; 1 image has none")),
+        (_, missing) => Some(format!("{present}; {missing} images have none")),
+    }
+}
+
+/// Reads the references of one backup, as far as their secret is at hand.
+pub enum ReferenceOpener {
+    /// They are not encrypted.
+    Plain,
+    WithSecret(ClusterSecret),
+    /// Only a cluster with their secret can decrypt them.
+    Sealed,
+}
+
+impl ReferenceOpener {
+    /// The arguments are those of [`open_keys`].
+    pub fn new(header: &BackupHeader, backup: &Path, secret_file: Option<&Path>) -> Result<Self> {
+        if header.needed_secret().is_none() {
+            return Ok(Self::Plain);
+        }
+        Ok(read_secret(header, backup, secret_file)?.map_or(Self::Sealed, Self::WithSecret))
+    }
+
+    /// Returns the reference's file, or its sealed form. Returns `None` if the line was changed.
+    pub fn open(&self, line: &ReferenceLine<'_>) -> Option<Vec<u8>> {
+        match self {
+            Self::Plain | Self::Sealed => line.decode(),
+            Self::WithSecret(secret) => open_reference(line.id, &line.decode()?, secret),
+        }
+    }
+
+    fn check(&self, line: &ReferenceLine<'_>) -> Result<()> {
+        let is_intact = |bytes: Vec<u8>| {
+            matches!(self, Self::Sealed) || ReferenceFile::parse(line.id, bytes.into()).is_ok()
+        };
+        ensure!(self.open(line).is_some_and(is_intact), "the reference {} was changed", line.id);
+        Ok(())
+    }
+}
+
 /// Returns the watermark keys of the `backup` with this `header`, or `None` if they need a secret
 /// and there is no file with one.
 pub fn open_keys(
@@ -202,17 +273,24 @@ pub fn open_keys(
     backup: &Path,
     secret_file: Option<&Path>,
 ) -> Result<Option<Vec<WatermarkKey>>> {
-    let secret = match header.needed_secret() {
-        None => ClusterSecret::public(),
-        Some(fingerprint) => {
-            let beside = secret_beside(backup, fingerprint);
-            let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(None) };
-            ClusterSecret::read_matching(file, fingerprint)
-                .context("the watermark keys need the secret that the backup was made with")?
-        }
-    };
+    let Some(secret) = read_secret(header, backup, secret_file)? else { return Ok(None) };
     let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret);
     keys.map(Some).context("the backup's watermark keys were changed: they do not decrypt")
+}
+
+/// Returns the secret that has sealed the keys, or `None` if there is no file with it.
+fn read_secret(
+    header: &BackupHeader,
+    backup: &Path,
+    secret_file: Option<&Path>,
+) -> Result<Option<ClusterSecret>> {
+    let Some(fingerprint) = header.needed_secret() else {
+        return Ok(Some(ClusterSecret::public()));
+    };
+    let beside = secret_beside(backup, fingerprint);
+    let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(None) };
+    let secret = ClusterSecret::read_matching(file, fingerprint);
+    secret.map(Some).context("the watermark keys need the secret that the backup was made with")
 }
 
 /// Returns the file of the backup's own secret, if it has one. Up to version 0.7.0, `backup create`

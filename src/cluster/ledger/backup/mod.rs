@@ -3,8 +3,11 @@
 //! The framing is that of [`super::export`]: a header, one line per record, and a trailer. The
 //! committed records come first. An uncommitted tail may continue their hash chain: erasure records
 //! for names whose own erasure record was lost. Earlier versions also put a node's journal there.
+//!
+//! If the header says so, the `references` follow the trailer.
 
 mod read;
+mod references;
 mod saved_head;
 #[cfg(test)]
 mod tests;
@@ -14,7 +17,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::read::{BackupError, BackupSummary, read};
+pub use self::read::{BackupError, BackupSummary, Entry, read, read_entries};
+pub use self::references::{ReferenceCounts, ReferenceLine, ReferenceWriter, open_reference};
 pub use self::saved_head::SavedHead;
 pub use self::write::BackupInput;
 use stegcluster_api::ident::RecordId;
@@ -42,6 +46,9 @@ pub struct BackupHeader {
     pub key_ids: Vec<KeyId>,
     /// The sealed keys, the active one first.
     pub watermark_keys: Vec<String>,
+    /// True if references follow the records. They are sealed if the keys need a secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub references: bool,
     /// Covers the fields that the hash chain does not.
     sha256: Digest,
 }
@@ -69,7 +76,9 @@ impl BackupHeader {
     fn digest(&self) -> Digest {
         let fields =
             (self.committed, &self.secret_fingerprint, &self.key_ids, &self.watermark_keys);
-        Digest::sha256(&serde_json::to_vec(&fields).expect("a header is plain data"))
+        let json = serde_json::to_vec(&fields).expect("a header is plain data");
+        let references: &[u8] = if self.references { b"references" } else { b"" };
+        Digest::sha256_parts([&json, references])
     }
 }
 

@@ -6,14 +6,18 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_api::ident::{FORMAT, FORMAT_OLDEST, RecordId};
+use stegcluster_api::ident::{FORMAT, FORMAT_OLDEST, RecordId, counted};
 use stegcluster_api::limits::RESTORE_BYTES_MAX;
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_types::Digest;
 
+use super::references::{self, MarkedImages, ReferenceCounts, ReferenceLine, ReferenceTrailer};
 use super::{BackupHeader, UnlistedErasures};
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::ExportTrailer;
+
+/// A reference has hundreds of kilobytes, so small reads would take most of the time.
+const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +36,7 @@ pub enum BackupError {
     InvalidLine { line: u64, cause: String },
     #[error("it is truncated: the final checksum line is missing")]
     Truncated,
-    #[error("its checksum or its number of records is wrong")]
+    #[error("its checksum or its number of lines is wrong")]
     Corrupt,
     #[error(
         "records were changed, removed or reordered: the chain ends with {found}, and lacks the \
@@ -55,11 +59,35 @@ pub struct BackupSummary {
     /// A problem that prevents a full restore, although the file may match its ledger: the first
     /// [`BackupError::Duplicate`] or [`BackupError::MissingKey`].
     pub defect: Option<BackupError>,
+    /// Which images have a reference in the file.
+    pub references: ReferenceCounts,
+}
+
+impl BackupSummary {
+    /// Returns what the file lacks of its cluster, as clauses.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::from_iter(self.defect.as_ref().map(BackupError::to_string));
+        if self.references.elsewhere > 0 {
+            problems.push(format!(
+                "it lacks {} that only other members have; back up one of those",
+                counted(self.references.elsewhere, "reference")
+            ));
+        }
+        problems
+    }
+}
+
+/// What a backup has besides its keys. All records come first.
+pub enum Entry<'a> {
+    /// A record, and the head of the chain after it.
+    Record(Box<Record>, ChainHead),
+    /// The reference of an image.
+    Reference(ReferenceLine<'a>),
 }
 
 /// Calls `visit` with every record of a backup, and with the head of the chain after that record.
-/// Keeps up to 48 bytes per record in memory, and the ids of erased records. A byte order mark,
-/// UTF-16 and the line ends of Windows change nothing.
+/// Keeps up to 48 bytes per record and 150 per image in memory, and the ids of erased records. A
+/// byte order mark, UTF-16 and the line ends of Windows change nothing.
 ///
 /// The checksum is at the end of the file, so records that were visited before an error may be
 /// corrupt. To avoid that, read the file twice: first to check it, then to use the records.
@@ -67,13 +95,25 @@ pub fn read<E: From<BackupError>>(
     reader: &mut dyn BufRead,
     visit: &mut dyn FnMut(Record, ChainHead) -> Result<(), E>,
 ) -> Result<BackupSummary, E> {
+    read_entries(reader, &mut |_, entry| match entry {
+        Entry::Record(record, head) => visit(*record, head),
+        Entry::Reference(_) => Ok(()),
+    })
+}
+
+/// Like [`read`], and also visits the references. `visit` gets the header too.
+pub fn read_entries<E: From<BackupError>>(
+    reader: &mut dyn BufRead,
+    visit: &mut dyn FnMut(&BackupHeader, Entry<'_>) -> Result<(), E>,
+) -> Result<BackupSummary, E> {
     let utf8 = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(reader);
-    let reader = &mut BufReader::new(utf8);
+    let reader = &mut BufReader::with_capacity(BUFFER_BYTES, utf8);
     let mut lines = Lines { reader, line: Vec::new(), number: 0, crc: crc32fast::Hasher::new() };
     let header = lines.header()?;
     let keys: BTreeSet<_> = header.key_ids.iter().collect();
     let mut claims = Claims::default();
     let mut unlisted = UnlistedErasures::default();
+    let mut images = MarkedImages::default();
     let mut head = ChainHead::default();
     let mut format = FORMAT_OLDEST;
     let mut defect = None;
@@ -84,10 +124,11 @@ pub fn read<E: From<BackupError>>(
         format = format.max(record.format());
         claims.add(&record, lines.number);
         unlisted.visit(&record);
+        images.visit(&record);
         if let Some(mark) = record.mark.as_ref().filter(|mark| !keys.contains(&mark.key)) {
             defect.get_or_insert(BackupError::MissingKey { key: mark.key, id: record.id.clone() });
         }
-        visit(record, head)?;
+        visit(&header, Entry::Record(record.into(), head))?;
     }
     lines.trailer(head.records)?;
     if head != header.state.head || !has_committed {
@@ -101,7 +142,20 @@ pub fn read<E: From<BackupError>>(
     if let Some(id) = unlisted.first() {
         return Err(BackupError::Stripped { id: id.clone() }.into());
     }
-    Ok(BackupSummary { header, defect: claims.duplicate().or(defect) })
+    let mut missing = images.into_ids();
+    let mut references = ReferenceCounts::default();
+    if header.references {
+        lines.restart_checksum();
+        while let Some(line) = lines.reference()? {
+            references.present += 1;
+            missing.remove(&line.id);
+            visit(&header, Entry::Reference(line))?;
+        }
+        references.elsewhere = lines.reference_trailer(references.present)?;
+    }
+    references.missing = missing.len() as u64;
+    lines.end()?;
+    Ok(BackupSummary { header, defect: claims.duplicate().or(defect), references })
 }
 
 /// A cursor over the lines of a backup.
@@ -116,10 +170,14 @@ struct Lines<'a> {
 
 impl Lines<'_> {
     fn advance(&mut self) -> io::Result<()> {
+        self.advance_within(RESTORE_BYTES_MAX)
+    }
+
+    fn advance_within(&mut self, bytes_max: usize) -> io::Result<()> {
         self.crc.update(&self.line);
         self.line.clear();
         self.number += 1;
-        (&mut self.reader).take(RESTORE_BYTES_MAX as u64).read_until(b'\n', &mut self.line)?;
+        (&mut self.reader).take(bytes_max as u64).read_until(b'\n', &mut self.line)?;
         while self.line.ends_with(b"\r\n") {
             self.line.remove(self.line.len() - 2);
         }
@@ -175,15 +233,47 @@ impl Lines<'_> {
         Ok(Some(record))
     }
 
-    fn trailer(mut self, records: u64) -> Result<(), BackupError> {
+    fn trailer(&mut self, records: u64) -> Result<(), BackupError> {
+        let trailer: ExportTrailer = self.parse_trailer()?;
+        if (trailer.records, trailer.crc32) != (records, self.crc.clone().finalize()) {
+            return Err(BackupError::Corrupt);
+        }
+        Ok(())
+    }
+
+    fn parse_trailer<T: Serialize + DeserializeOwned>(&mut self) -> Result<T, BackupError> {
         // An editor may remove the last newline. A truncated trailer lacks its brace too.
         if self.line.ends_with(b"}") {
             self.line.push(b'\n');
         }
-        let trailer: ExportTrailer = self.parse()?;
-        if (trailer.records, trailer.crc32) != (records, self.crc.clone().finalize()) {
+        self.parse()
+    }
+
+    /// Lets the checksum begin with the next line.
+    fn restart_checksum(&mut self) {
+        self.line.clear();
+        self.crc.reset();
+    }
+
+    /// Returns the next reference, or `None` at any other line.
+    fn reference(&mut self) -> Result<Option<ReferenceLine<'_>>, BackupError> {
+        self.advance_within(references::LINE_BYTES_MAX)?;
+        Ok(ReferenceLine::parse(&self.line))
+    }
+
+    /// Checks the line after `count` references. Returns [`ReferenceCounts::elsewhere`].
+    fn reference_trailer(&mut self, count: u64) -> Result<u64, BackupError> {
+        if !self.line.ends_with(b"\n") && !self.line.starts_with(br#"{"references":"#) {
+            return Err(BackupError::Truncated);
+        }
+        let trailer: ReferenceTrailer = self.parse_trailer()?;
+        if (trailer.references, trailer.crc32) != (count, self.crc.clone().finalize()) {
             return Err(BackupError::Corrupt);
         }
+        Ok(trailer.elsewhere)
+    }
+
+    fn end(mut self) -> Result<(), BackupError> {
         self.advance()?;
         while self.line == b"\n" {
             self.advance()?;

@@ -26,10 +26,15 @@ fn copy(id: &str) -> Record {
 }
 
 fn backup(records: &[Record]) -> String {
+    ledger_part(records, false)
+}
+
+fn ledger_part(records: &[Record], has_references: bool) -> String {
     let store = Arc::new(MemoryStore::default());
     apply_all(&*store, vec![Command::AddWatermarkKey { key: key() }]);
     apply_all(&*store, records.iter().cloned().map(|record| Command::Put { record }).collect());
     let input = BackupInput {
+        has_references,
         secret: ClusterSecret::from_bytes(b"the secret of this cluster"),
         template: record("template", ""),
         indexer: Indexer::default(),
@@ -181,10 +186,72 @@ fn first_bytes_are_sent_before_the_last_record_is_read() {
     batch.put(Column::Ledger, keys::record(0, &copy("999").id), "corrupt");
     store.write(batch, WriteDurability::Synced).unwrap();
     let mut sent_bytes = 0;
-    let input = BackupInput { secret: None, template: record("template", ""), indexer };
+    let input = BackupInput {
+        secret: None,
+        template: record("template", ""),
+        indexer,
+        has_references: false,
+    };
     let result = ledger.backup(input, &mut |chunk| {
         sent_bytes += chunk.len();
         true
     });
     assert!(sent_bytes > 0 && result.is_err(), "{sent_bytes} {result:?}");
+}
+
+/// Returns a backup of two images, of which the first has a reference.
+fn with_reference(secret: &ClusterSecret) -> (String, Digest) {
+    let image = |id, byte| {
+        let mut record = Record { cover_sha256: Digest([byte; 32]), ..copy(id) };
+        record.mark.as_mut().unwrap().pixel_digest = Some(Digest([byte + 1; 32]));
+        record
+    };
+    let records = [image("a", 10), image("b", 20)];
+    let id = records[0].reference_id().unwrap();
+    let mut writer = ReferenceWriter::new(secret);
+    let tail = [writer.line(id, b"the unmarked image"), writer.finish(0)].concat();
+    (ledger_part(&records, true) + str::from_utf8(&tail).unwrap(), id)
+}
+
+fn references_of(file: impl AsRef<[u8]>) -> Result<(Vec<Vec<u8>>, ReferenceCounts), BackupError> {
+    let mut files = Vec::new();
+    let summary = read_entries::<BackupError>(&mut file.as_ref(), &mut |_, entry| {
+        if let Entry::Reference(line) = entry {
+            files.extend(line.decode());
+        }
+        Ok(())
+    })?;
+    Ok((files, summary.references))
+}
+
+#[test]
+fn references_are_counted_and_any_change_or_cut_is_detected() {
+    let (file, _) = with_reference(&ClusterSecret::public());
+    let counts = ReferenceCounts { present: 1, missing: 1, elsewhere: 0 };
+    let expected = (vec![b"the unmarked image".to_vec()], counts);
+    let windows = format!("\u{feff}{}", file.replace('\n', "\r\n"));
+    for form in [&file, &windows, file.trim_end()] {
+        assert_eq!(references_of(form).unwrap(), expected);
+    }
+    let first = file.find(r#"{"reference":"#).unwrap();
+    for at in first..file.rfind(r#"{"references":"#).unwrap() {
+        let mut changed = file.clone().into_bytes();
+        changed[at] ^= 1;
+        assert!(references_of(changed).is_err(), "changed at {at}");
+    }
+    for end in first..file.len() - 1 {
+        assert!(matches!(references_of(&file[..end]), Err(BackupError::Truncated)), "cut at {end}");
+    }
+    assert!(references_of(file[..first].replace(r#","references":true"#, "")).is_err());
+}
+
+#[test]
+fn sealed_reference_opens_only_with_its_secret_and_its_id() {
+    let secret = ClusterSecret::from_bytes(b"the secret of this cluster").unwrap();
+    let (file, id) = with_reference(&secret);
+    let sealed = references_of(file).unwrap().0.remove(0);
+    assert!(!String::from_utf8_lossy(&sealed).contains("unmarked"));
+    assert_eq!(open_reference(id, &sealed, &secret).unwrap(), b"the unmarked image");
+    assert_eq!(open_reference(Digest::default(), &sealed, &secret), None);
+    assert_eq!(open_reference(id, &sealed, &ClusterSecret::public()), None);
 }

@@ -21,6 +21,8 @@ pub struct BackupInput {
     pub template: Record,
     /// Knows what the header says about the records, so that it can be sent before they are read.
     pub indexer: Indexer,
+    /// True if the caller goes on with a [`ReferenceWriter`](super::ReferenceWriter).
+    pub has_references: bool,
 }
 
 impl Ledger {
@@ -41,6 +43,7 @@ impl Ledger {
                 secret_fingerprint: None,
                 key_ids: Vec::new(),
                 watermark_keys: Vec::new(),
+                references: input.has_references,
                 sha256: Digest::default(),
             };
             if let Some(secret) = &input.secret

@@ -43,6 +43,7 @@ pub(super) fn convert(dir: &Path, work: &Path) -> Result<Conversion, Cause> {
     let mut file = draft.file();
     let node = "upgrade".parse().expect("this is a valid name");
     let input = BackupInput {
+        has_references: false,
         secret: Some(ClusterSecret::public()),
         template: Record::blank(clock::uuid_v7().into(), node, clock::unix_ms()),
         indexer: Indexer::default(),

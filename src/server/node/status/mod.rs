@@ -30,6 +30,7 @@ use super::security::NodeCredentials;
 use super::usage::update_usage;
 use super::{links, non_members};
 use crate::http::PauseGate;
+use crate::references::References;
 use crate::service::RequestStats;
 
 const DIVERGED_WARNING: &str = "diverged";
@@ -65,6 +66,7 @@ struct LeaderTenure {
 #[derive(Clone)]
 pub struct StatusPublisher {
     replica: Replica,
+    references: References,
     stats: RequestStats,
     pause: PauseGate,
     credentials: NodeCredentials,
@@ -82,6 +84,7 @@ impl StatusPublisher {
     /// Creates the publisher, with an initial status in which all peers are unknown.
     pub fn new(
         replica: Replica,
+        references: References,
         stats: RequestStats,
         pause: PauseGate,
         credentials: NodeCredentials,
@@ -89,6 +92,7 @@ impl StatusPublisher {
         let publisher = Self {
             machine: Arc::new(Mutex::new(MachineWatch::new(&replica.config))),
             replica,
+            references,
             stats,
             pause,
             credentials,
@@ -399,7 +403,14 @@ mod tests {
     use super::*;
 
     fn publisher_of(replica: Replica) -> StatusPublisher {
-        StatusPublisher::new(replica, Default::default(), Default::default(), Default::default())
+        let references = crate::node::testing::references_of(&replica);
+        StatusPublisher::new(
+            replica,
+            references,
+            Default::default(),
+            Default::default(),
+            Default::default(),
+        )
     }
 
     fn voter(id: u64, name: &str) -> Member {

@@ -119,6 +119,7 @@ impl StatusPublisher {
         let new_secret = self.credentials.secret.new_secret();
         own.new_secret_fingerprint = new_secret.as_ref().map(ClusterSecret::fingerprint);
         own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
+        own.references = self.references.status();
         own.commit = view.committed;
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);

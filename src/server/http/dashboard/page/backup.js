@@ -29,15 +29,15 @@ async function reportOf(response) {
 async function save({ signal, progress, show }) {
   progress("Making the backup…");
   const response = await (await request("/admin/backup?report=true", { adminAction: ACTION, signal })).blob();
-  const { bytes: size, records, head, committed, needed_secret, defect } = await reportOf(response);
+  const { bytes: size, records, references, head, committed, needed_secret, defect } = await reportOf(response);
   const name = `ledger-${new Date().toLocaleDateString("sv")}.jsonl${defect ? ".incomplete" : ""}`;
   saveBlob(response.slice(0, size, response.type), name);
   const keys = needed_secret
     ? `A restore also needs the cluster’s secret file, with the fingerprint ${needed_secret}. Keep that file too. Whoever has the backup can read the names.`
-    : "The file is all that a restore needs, so whoever has it can read the names and forge copies.";
+    : `The file is all that a restore needs, so whoever has it can read the names and forge copies.${references ? " It also shows the unmarked images." : ""}`;
   show(
     defect ? note("bad", `The backup is incomplete: ${defect}. Keep your earlier backups too.`) : null,
-    h("p", {}, `Your browser is saving ${name}, with ${plural(records, "record")} and ${bytes(size)}. Move it to another disk, where only you can read it.`),
+    h("p", {}, `Your browser is saving ${name}, with ${plural(records, "record")}${references ? `, ${plural(references, "reference")}` : ""} and ${bytes(size)}. Move it to another disk, where only you can read it.`),
     defect && !needed_secret ? null : h("p", {}, keys),
     facts([["Head", code(head)]]),
     h("p", { class: "quiet note" }, "Keep the head apart from the file. With it, ", code("stegcluster backup verify"), " shows whether the backup was changed."),

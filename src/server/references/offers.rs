@@ -1,0 +1,116 @@
+//! Remembers which of this node's missing references each peer has. Does no I/O.
+//!
+//! A node asks a peer about each reference once. After that, the peer only says what it has added.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::RaftId;
+use stegcluster_types::Digest;
+
+/// One question has at most this many ids, which take 67 kB.
+const IDS_MAX: usize = 1000;
+
+/// Asks a peer which references it has.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Question {
+    pub ids: Vec<Digest>,
+    /// The `revision` of the peer's last answer.
+    pub since: Option<u64>,
+}
+
+/// What a peer has. The default is the answer of one that keeps no references.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Answer {
+    pub revision: u64,
+    /// The number of all its references.
+    pub count: usize,
+    /// For each id of the question, whether the peer has that reference.
+    pub has: Vec<bool>,
+    /// What the peer has got since the question's revision. `None` if it cannot tell, as after a
+    /// restart.
+    pub added: Option<Vec<Digest>>,
+}
+
+/// What one peer has answered.
+#[derive(Debug, Clone, Default)]
+pub struct Offer {
+    revision: Option<u64>,
+    /// See [`Answer::count`].
+    pub count: usize,
+    has: BTreeMap<Digest, bool>,
+    /// The revision in the peer's status when it last answered. That status may lag behind.
+    pub announced: Option<u64>,
+}
+
+impl Offer {
+    /// Returns the next question about the `missing` references, and forgets all others.
+    pub fn question(&mut self, missing: &BTreeSet<Digest>) -> Question {
+        self.has.retain(|id, _| missing.contains(id));
+        let unknown = missing.iter().filter(|id| !self.has.contains_key(id));
+        Question { ids: unknown.take(IDS_MAX).copied().collect(), since: self.revision }
+    }
+
+    /// Records the `answer` to `question`.
+    pub fn record(&mut self, question: Question, answer: Answer) {
+        match answer.added {
+            Some(added) => {
+                for id in added {
+                    self.has.entry(id).and_modify(|has| *has = true);
+                }
+            }
+            None if self.revision == Some(answer.revision) => {}
+            None => self.has.clear(),
+        }
+        let has = answer.has.into_iter().chain(std::iter::repeat(false));
+        self.has.extend(question.ids.into_iter().zip(has));
+        self.revision = Some(answer.revision);
+        self.count = answer.count;
+    }
+
+    /// Returns true if the peer has answered for each of the `missing` references.
+    pub fn covers(&self, missing: &BTreeSet<Digest>) -> bool {
+        missing.iter().all(|id| self.has.contains_key(id))
+    }
+
+    pub fn has(&self, id: &Digest) -> bool {
+        self.has.get(id) == Some(&true)
+    }
+
+    /// Records that the peer could not send `id` after all.
+    pub fn withdraw(&mut self, id: Digest) {
+        self.has.insert(id, false);
+    }
+}
+
+/// The offers of the peers whose last question was answered.
+pub type Offers = BTreeMap<RaftId, Offer>;
+
+/// Returns those of `ids` that at least one peer has.
+pub fn offered(offers: &Offers, ids: &BTreeSet<Digest>) -> BTreeSet<Digest> {
+    ids.iter().filter(|id| offers.values().any(|offer| offer.has(id))).copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_id_is_asked_once_until_the_peer_restarts() {
+        let missing: BTreeSet<_> =
+            (0..1500_u32).map(|it| Digest::sha256(&it.to_le_bytes())).collect();
+        let first = *missing.first().unwrap();
+        let mut offer = Offer::default();
+        let mut ask = |revision, added| {
+            let question = offer.question(&missing);
+            let asked = question.ids.len();
+            offer.record(question, Answer { revision, added, ..Answer::default() });
+            (asked, offer.covers(&missing), offer.has(&first))
+        };
+        assert_eq!(ask(7, None), (1000, false, false));
+        assert_eq!(ask(7, None), (500, true, false));
+        assert_eq!(ask(8, Some(vec![first])), (0, true, true));
+        assert_eq!(ask(99, None), (0, false, false));
+        assert_eq!(ask(99, Some(vec![])), (1000, false, false));
+    }
+}

@@ -51,6 +51,13 @@ fn with_references_on(count: usize) -> Cluster {
     cluster
 }
 
+fn replace_with_default_settings(cluster: &mut Cluster, node: usize) {
+    cluster.kill(node);
+    cluster.wipe(node);
+    cluster.settings.clear();
+    cluster.start(node);
+}
+
 fn id_of(file: &Path) -> Digest {
     file.file_name().unwrap().to_str().unwrap().parse().unwrap()
 }
@@ -108,9 +115,7 @@ fn peers_without_references_fail_no_mark_and_let_the_other_node_trace() {
     assert!(text.contains("lacks 2 references"), "{text}");
 
     // The first node leaves, as soon as the second can keep them.
-    cluster.terminate(1);
-    cluster.settings = vec!["references=true".to_owned()];
-    cluster.start(1);
+    replace_with_default_settings(&mut cluster, 1);
     cluster.wait_healthy();
     expect_output(&cluster, &["members", "remove", "n1", "--json"], 0, r#""lost_references":0"#);
     assert_eq!(references(&cluster, 1).len(), 2);
@@ -208,9 +213,7 @@ fn node_that_lacks_more_than_a_few_references_gives_the_same_result() {
     let expected = traced(&cluster, 0);
     assert_ne!(trace(&cluster.nodes[0].client, &leak, "?blind=true"), expected);
     assert_eq!(traced(&cluster, 2), expected);
-    cluster.terminate(2);
-    cluster.settings = vec!["references=true".to_owned()];
-    cluster.start(2);
+    replace_with_default_settings(&mut cluster, 2);
     cluster.caught_up(2);
     assert_eq!(traced(&cluster, 2), expected);
     wait_for_counts(&cluster, [IMAGES.into(); 3]);

@@ -476,7 +476,8 @@ impl Node {
 /// A set of nodes configured as peers, each running or stopped.
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    settings: Vec<String>,
+    /// The `KEY=VALUE` settings of the next node that starts.
+    pub settings: Vec<String>,
     dir: TempDir,
     _lock: MutexGuard<'static, ()>,
 }

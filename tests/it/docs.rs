@@ -419,7 +419,8 @@ fn shell_lines_are_split_into_commands() {
 #[test]
 fn protocol_page_lists_exactly_the_routes_between_nodes() {
     let mut in_code = BTreeSet::new();
-    for file in ["src/cluster", "src/server/node"].iter().flat_map(|dir| files(dir, &[".rs"])) {
+    let dirs = ["src/cluster", "src/server/node", "src/server/references", "src/server/service"];
+    for file in dirs.iter().flat_map(|dir| files(dir, &[".rs"])) {
         let code = fs::read_to_string(file).unwrap();
         let constants = code.split(": &str = \"/").skip(1);
         in_code.extend(constants.map(|rest| format!("/{}", rest.split('"').next().unwrap())));

@@ -248,6 +248,7 @@ impl ReferenceStore {
             })
             .map_err(|error| ReferenceError::Unwritable { cause: error.to_string() })?;
         let mut memory = self.memory.lock();
+        memory.newer.remove(&id);
         memory.unindexed.insert(id);
         memory.revision += 1;
         if memory.recent.len() == RECENT_MAX {

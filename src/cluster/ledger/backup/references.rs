@@ -20,7 +20,7 @@ const BEFORE_DATA: &str = r#"","data":""#;
 const AFTER_DATA: &str = "\"}\n";
 /// Base64 adds a third.
 pub(super) const LINE_BYTES_MAX: usize = REFERENCE_BYTES_MAX * 3 / 2;
-const KDF_LABEL: &[u8] = b"stegcluster backup reference";
+const KDF_LABEL: &[u8] = b"stegcluster/1/backup reference";
 
 /// Returns the fastest engine for this processor.
 fn base64_engine() -> impl Engine {

@@ -253,7 +253,7 @@ fn wait_for_photos(cluster: &Cluster, photos: &BTreeSet<u8>) {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "shows the steps of a failed run")]
+#[expect(clippy::print_stderr, reason = "shows the steps of a failed run")]
 fn marks_erasures_crashes_and_replaced_members_end_with_the_same_references_everywhere() {
     let seed = std::env::var("STEGCLUSTER_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut rng = SmallRng::seed_from_u64(seed);

@@ -1,0 +1,174 @@
+#!/usr/bin/env python3
+"""Measures what it costs that every member and every backup has the references. The phases:
+
+  backup    `backup restore` and `backup create` on a single node, beside a copy of the file with fsync.
+  member    A new member of three gets all references on loopback, beside `cp -r` and `sync` of their directory.
+  mark      The first copy of each large photo on a simulated hotspot, beside a release whose nodes share no references.
+
+Prints a Markdown table of medians. Needs jpegtran, and what `network.py` needs.
+"""
+
+import argparse
+import contextlib
+import functools
+import os
+import pathlib
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+
+import nodes
+from network import Host, Link, Network, enter_private_network, prepare_for_hosts
+
+HOTSPOT = Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000)
+REPEATS = 5
+TIMEOUT_S = 300
+BLOCK_PIXELS = 16
+
+# What was measured, its time, what it is compared with, and the time of that.
+Row = tuple[str, list[float], str, list[float]]
+Path = pathlib.Path
+
+
+def timed(command: list[str | Path], environment: dict[str, str] | None = None) -> float:
+    os.sync()
+    started = time.monotonic()
+    subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
+    return time.monotonic() - started
+
+
+def run_on(node: nodes.Node, binary: str, *args: str | Path) -> float:
+    return timed([binary, *args, f"--servers=127.0.0.1:{node.http_port}"], node.environment())
+
+
+def wait_until(is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"nothing has happened for {TIMEOUT_S} s")
+        time.sleep(0.05)
+
+
+def has_references(node: nodes.Node, count: int) -> bool:
+    with contextlib.suppress(FileNotFoundError):
+        return sum(len(name) == 64 for name in os.listdir(Path(node.data_dir, "references"))) == count
+    return False
+
+
+def make_backup(binary: str, photos: list[Path], count: int, backup: Path) -> None:
+    """Marks `count` different crops of the photos."""
+    with nodes.running(binary) as cluster:
+        originals = cluster.directory / "originals"
+        originals.mkdir()
+        for number in range(count):
+            variant, photo = divmod(number, len(photos))
+            crop = "+{}+{}".format(*(BLOCK_PIXELS * blocks for blocks in divmod(variant, 10)))
+            subprocess.run(["jpegtran", "-crop", crop, "-outfile", originals / f"{number}.jpg", photos[photo]], check=True)
+        run_on(cluster.nodes[0], binary, "mark", originals, "--for=archive", f"--out={cluster.directory}/copies/")
+        run_on(cluster.nodes[0], binary, "backup", "create", "--out", backup)
+
+
+def backups(binary: str, backup: Path) -> Iterator[Row]:
+    restore_s, create_s, copy_s = [], [], []
+    for _ in range(REPEATS):
+        with nodes.running(binary) as cluster:
+            node, directory = cluster.nodes[0], cluster.directory
+            copy_s.append(timed(["dd", f"if={backup}", f"of={directory}/copy", "bs=1M", "conv=fsync", "status=none"]))
+            restore_s.append(run_on(node, binary, "backup", "restore", backup))
+            # The restarted node does not index the references meanwhile.
+            node.stop()
+            cluster.start(node, binary)
+            cluster.wait_healthy()
+            create_s.append(run_on(node, binary, "backup", "create", "--out", directory / "new.jsonl"))
+    yield "`backup create`", create_s, "a copy of the file with `fsync`", copy_s
+    yield "`backup restore`", restore_s, "the same", copy_s
+
+
+def new_members(binary: str, backup: Path, count: int) -> Iterator[Row]:
+    fetch_s, copy_s = [], []
+    with nodes.running(binary, 3) as cluster:
+        first, _, last = cluster.nodes
+        run_on(first, binary, "backup", "restore", backup)
+        secret = Path(last.data_dir, "cluster.secret").read_bytes()
+        for _ in range(REPEATS):
+            wait_until(lambda: all(has_references(node, count) for node in cluster.nodes))
+            # A trace completes the index, after which the node is idle.
+            for node in cluster.nodes:
+                nodes.post_form(node, "trace", {"file": (Path(__file__).parents[3] / "assets/dandelions.jpg").read_bytes()})
+            last.stop()
+            shutil.rmtree(last.data_dir)
+            os.mkdir(last.data_dir, 0o700)
+            Path(last.data_dir, "cluster.secret").write_bytes(secret)
+            copy = cluster.directory / "copy"
+            copy_s.append(timed(["sh", "-c", 'cp -r "$0" "$1" && sync', Path(first.data_dir, "references"), copy]))
+            shutil.rmtree(copy)
+            os.sync()
+            started = time.monotonic()
+            cluster.start(last, binary)
+            wait_until(functools.partial(has_references, last, count))
+            fetch_s.append(time.monotonic() - started)
+    yield "a new member, from its start", fetch_s, "`cp -r` and `sync`", copy_s
+
+
+@contextlib.contextmanager
+def laptops(number: int, binary: str) -> Iterator[Callable[[Path], float]]:
+    """Yields a function that times a mark on the first of three laptops."""
+    network = Network(number, 3, HOTSPOT)
+    with nodes.unstarted(3) as cluster:
+        members: list[tuple[nodes.Node, Host]] = list(zip(cluster.nodes, network.hosts, strict=True))
+        peers = ",".join(f"{node.name}={host.address}" for node, host in members)
+        for node, host in members:
+            node.url = f"http://{host.address}:8081"
+            node.spawn(host.command([binary, "serve", f"--id={node.name}", f"--peers={peers}", f"--data-dir={node.data_dir}"]))
+        cluster.wait_healthy()
+        network.make_slow()
+        node, host = members[0]
+        mark = host.command([binary, "mark", "--servers=127.0.0.1", "--for=anna", f"--out={cluster.directory}/copies/"])
+        yield lambda photo: timed([*mark, photo], node.environment())
+
+
+def first_copies(binary: str, earlier: str, photos: list[Path]) -> Iterator[Row]:
+    prepare_for_hosts()
+    with laptops(1, binary) as mark, laptops(2, earlier) as mark_with_earlier:
+        now_s, earlier_s = [], []
+        for photo in photos:
+            earlier_s.append(mark_with_earlier(photo))
+            now_s.append(mark(photo))
+            # The third member gets its reference meanwhile.
+            time.sleep(1)
+    yield "the first copy on the hotspot", now_s, "the earlier release", earlier_s
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=os.path.abspath)
+    parser.add_argument("--photos", type=Path, required=True, help="a directory with JPEGs of about 2 megapixels")
+    parser.add_argument("--count", type=int, default=2000, help="the number of references")
+    parser.add_argument("--backup", type=Path, help="keeps the backup of the marked photos here, or uses it again")
+    parser.add_argument("--large", type=Path, help="a directory with JPEGs of 12 megapixels, for the phase mark")
+    parser.add_argument("--earlier", type=os.path.abspath, help="the binary of 0.8.0, for the phase mark")
+    parser.add_argument("--phases", nargs="*", choices=["backup", "member", "mark"], default=["backup", "member", "mark"])
+    args = parser.parse_args()
+    if "mark" in args.phases and not (args.large and args.earlier):
+        parser.error("the phase mark needs --large and --earlier")
+    enter_private_network()
+    with tempfile.TemporaryDirectory() as scratch:
+        backup = args.backup or Path(scratch, "backup.jsonl")
+        if args.phases != ["mark"] and not backup.exists():
+            make_backup(args.binary, sorted(args.photos.glob("*.jpg")), args.count, backup)
+        phases = {
+            "backup": lambda: backups(args.binary, backup),
+            "member": lambda: new_members(args.binary, backup, args.count),
+            "mark": lambda: first_copies(args.binary, args.earlier, sorted(args.large.glob("*.jpg"))),
+        }
+        rows = [row for phase in args.phases for row in phases[phase]()]
+    print("| | time | compared with | its time |\n|---|---|---|---|")
+    for title, times_s, baseline, baseline_s in rows:
+        print(f"| {title} | {statistics.median(times_s):.2f} s | {baseline} | {statistics.median(baseline_s):.2f} s |")
+
+
+if __name__ == "__main__":
+    main()

@@ -208,6 +208,8 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
         form_cluster(machines);
         mark_and_leak(machines, "n1", "before");
         let mut copies = vec![("n1", "before".to_owned())];
+        let only_on_n1 = "jpegtran -flip vertical photo.jpg > other.jpg; stegcluster mark other.jpg --for x";
+        machines.check("n1", only_on_n1, 0, &[]);
 
         machines.check("n1", &format!("'{new}' status"), 0, &["healthy: "]);
         machines.check(
@@ -229,6 +231,11 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
             let load = scope.spawn(|| in_netns(&hub, || embed_until(&stop)));
             for binary in [&new, &old] {
                 copies.extend(replace_binaries(machines, binary));
+                for machine in FOUNDERS {
+                    let count = "ls .local/share/stegcluster/node/references | grep -vc index";
+                    machines.wait(machine, &format!("test $({count}) = 2"), 0, &[]);
+                }
+                eprintln!("upgrade: each node has the reference that only n1 had");
                 for (machine, recipient) in &copies {
                     assert_traces(machines, machine, recipient);
                 }

@@ -80,7 +80,7 @@ test("a name is erased, and a backup lets a new node trace an old copy", async (
     assert.equal(await hasBackup(cluster), false, "the download may have been cancelled");
     await page.click("#backup-confirm");
     await textIs(page, "#backup-state", /^No copy was made since the last backup/);
-    await textIs(page, "#backup-outcome", /with 5 records.*whoever has it can read the names and forge copies/);
+    await textIs(page, "#backup-outcome", /with 5 records, 1 reference.*whoever has it can read the names and forge copies.*unmarked images/);
     await assertAccessible(page, "an erasure and a backup");
     execFileSync(process.env.STEGCLUSTER, ["backup", "verify", saved.path, "--head", await page.textContent("#backup-outcome dd")], { stdio: "pipe" });
     await show(page, "mark");
@@ -97,7 +97,7 @@ test("a name is erased, and a backup lets a new node trace an old copy", async (
   });
 
   await withNode(context, async (page, cluster) => {
-    stegcluster(cluster, "backup", "restore", await fileIn(cluster, "ledger.jsonl", backup));
+    assert.match(stegcluster(cluster, "backup", "restore", await fileIn(cluster, "ledger.jsonl", backup)).toString(), /1 reference restored/);
     await show(page, "trace");
     for (const [{ bytes }, verdict] of [[copies[0], /watermark of the copy made for Ida Lind/], [copies[1], /watermark of the copy made for an erased/]]) {
       // With another digest, only the restored key can read the copy.
@@ -116,7 +116,7 @@ test("a truncated backup is not saved, and a sealed one names its secret", async
   const whole = await (await fetchAsOwner(`${cluster.url("n1")}/admin/backup?report=true`)).text();
   await withPage(`${cluster.url("n1")}/#/records`, {}, async (page) => {
     await textIs(page, "#backup-state", /knows of no backup/);
-    for (const end of [whole.lastIndexOf('{"records":'), whole.lastIndexOf('{"bytes":'), whole.length - 5]) {
+    for (const end of [whole.lastIndexOf('{"records":'), whole.lastIndexOf('{"references":'), whole.lastIndexOf('{"bytes":'), whole.length - 5]) {
       await page.route("**/admin/backup?*", (route) => route.fulfill({ body: whole.slice(0, end) }), { times: 1 });
       await page.click("#backup-save");
       await textIs(page, "#backup-outcome", /^Could not save a backup.*nothing was saved/);

@@ -26,6 +26,8 @@ pub const ATTEMPT: &str = "x-attempt";
 pub const CLUSTER_ID: &str = "x-cluster-id";
 /// The request header with the secret that seals the keys in a backup.
 pub const BACKUP_SECRET: &str = "x-backup-secret";
+/// The request header that leaves the references out of a backup, if it is `false`.
+pub const BACKUP_REFERENCES: &str = "x-backup-references";
 
 /// The code of the warning that a node in solo mode adds to each embed.
 pub const NO_RECORD: &str = "no_record";

@@ -44,6 +44,10 @@ pub const REFERENCE_MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a trace, a backup or the removal of a member waits for references from other members.
 /// A backup waits again as long as some arrive.
 pub const REFERENCE_FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// A trace fetches up to this many missing references. If its node lacks more, a peer traces.
+pub const REFERENCES_FEW_MAX: usize = 16;
+/// A trace waits this long for those few references.
+pub const REFERENCES_FEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a request that restores references (HTTP 413).
 pub const RESTORE_REFERENCES_BYTES_MAX: usize = 2 * REFERENCE_BYTES_MAX;
 

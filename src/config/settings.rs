@@ -174,7 +174,7 @@ pub struct Settings {
     #[arg(value_parser = integer(0..=limits::COVER_CACHE_MIB_MAX))]
     pub cover_cache_mib: u64,
     /// Keep a reference of each marked image in the data directory, and trace with those. With
-    /// false, the node neither makes nor keeps any, also after a restart
+    /// false, the node keeps none, also after a restart. Other members still keep theirs
     #[arg(default_value_t = true, action = ArgAction::Set, value_parser = values::switch)]
     pub references: bool,
     /// How long a request may wait for memory or a codec thread while no other request makes

@@ -208,7 +208,8 @@ fn upgrade_and_downgrade_under_load_fail_no_request_and_lose_no_record() {
         form_cluster(machines);
         mark_and_leak(machines, "n1", "before");
         let mut copies = vec![("n1", "before".to_owned())];
-        let only_on_n1 = "jpegtran -flip vertical photo.jpg > other.jpg; stegcluster mark other.jpg --for x";
+        let only_on_n1 =
+            "jpegtran -flip vertical photo.jpg > other.jpg; stegcluster mark other.jpg --for x";
         machines.check("n1", only_on_n1, 0, &[]);
 
         machines.check("n1", &format!("'{new}' status"), 0, &["healthy: "]);

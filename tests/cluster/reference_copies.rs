@@ -62,6 +62,15 @@ fn id_of(file: &Path) -> Digest {
     file.file_name().unwrap().to_str().unwrap().parse().unwrap()
 }
 
+/// Replaces a reference by a file of a later version, which no node replaces. Returns its bytes.
+fn write_later_version(file: &Path) -> Vec<u8> {
+    let mut checksum = crc32fast::Hasher::new_with_initial(2);
+    checksum.update(&[&id_of(file).0[..], b"another format"].concat());
+    let later = [&checksum.finalize().to_le_bytes()[..], b"another format"].concat();
+    fs::write(file, &later).unwrap();
+    later
+}
+
 #[test]
 fn survivors_trace_a_small_leak_when_the_node_is_killed_right_after_the_mark() {
     let mut cluster = Cluster::formed(3, &[]);
@@ -107,7 +116,7 @@ fn peers_without_references_fail_no_mark_and_let_the_other_node_trace() {
     sender.write_poster();
     sender.assert_traced(cluster.nodes[1].http_port, "poster.bmp", true);
     fs::write(sender.path("other.png"), photo(1)).unwrap();
-    let text = sender.run(port_of(&cluster), "mark other.png --for bob --json", 0);
+    let text = sender.run(cluster.nodes[2].http_port, "mark other.png --for bob --json", 0);
     assert!(text.contains(r#""code":"reference_not_replicated""#), "{text}");
     assert_eq!(counts(&cluster), [2, 0, 0]);
 
@@ -139,8 +148,9 @@ fn lost_reference_shows_without_harm_to_health_and_spreads_from_an_original() {
 
     cluster.kill(2);
     cluster.wait_healthy();
-    let remove = ["members", "remove", "n3"];
-    expect_output(&cluster, &remove, 0, "the other members lack 1 reference");
+    let remove = ["members", "remove", "n3", "--json"];
+    let text = expect_output(&cluster, &remove, 0, "the other members lack 1 reference");
+    assert!(text.contains(r#""lost_references":1"#), "{text}");
     sender.assert_traced(port, "leak.png --original photo.png", true);
     wait_for_counts(&cluster, [1, 1, 0]);
     wait_for_status(&cluster, 1, 0, 0);
@@ -154,10 +164,7 @@ fn damaged_reference_is_fetched_again_and_one_of_a_later_version_stays() {
     let [damaged, newer] = [1, 2].map(|node| references(&cluster, node).remove(0));
     let intact = fs::read(&damaged).unwrap();
     fs::write(&damaged, &intact[..intact.len() / 2]).unwrap();
-    let mut checksum = crc32fast::Hasher::new_with_initial(2);
-    checksum.update(&[&id_of(&newer).0[..], b"another format"].concat());
-    let later = [&checksum.finalize().to_le_bytes()[..], b"another format"].concat();
-    fs::write(&newer, &later).unwrap();
+    let later = write_later_version(&newer);
 
     for node in &cluster.nodes[1..] {
         sender.assert_traced(node.http_port, "leak.png", true);
@@ -219,6 +226,29 @@ fn node_that_lacks_more_than_a_few_references_gives_the_same_result() {
     wait_for_counts(&cluster, [IMAGES.into(); 3]);
 }
 
+#[test]
+fn trace_finds_the_member_with_the_reference_if_none_can_store_those_of_the_others() {
+    let cluster = with_references_on(2);
+    let copies = [0, 1, 2].map(|number| mark_photo(&cluster, 0, number));
+    wait_for_counts(&cluster, [3, 3, 0]);
+    // The first node keeps two references, and the second the third.
+    for (node, number) in [(0, 2), (1, 0), (1, 1)] {
+        let file = cluster.nodes[node].data_dir.join(format!("references/{}", photo_id(number)));
+        write_later_version(&file);
+    }
+    for copy in copies {
+        let leak = [&copy[..], b"changed"].concat();
+        for node in &cluster.nodes {
+            let response = trace(&node.client, &leak, "");
+            assert!(response.is_traced() && response.remedy.is_none(), "{response:?}");
+        }
+    }
+}
+
+fn photo_id(number: u8) -> Digest {
+    ImageFile::open(&photo(number)).unwrap().pixel_digest().unwrap()
+}
+
 /// Returns a small photo whose pixels differ with `number`.
 fn photo(number: u8) -> Vec<u8> {
     let cover = image::load_from_memory(default_cover()).unwrap();
@@ -239,8 +269,7 @@ fn mark_photo(cluster: &Cluster, node: usize, number: u8) -> Vec<u8> {
 
 /// Waits until each node has exactly the references of these photos, with the same bytes.
 fn wait_for_photos(cluster: &Cluster, photos: &BTreeSet<u8>) {
-    let id = |number: &u8| ImageFile::open(&photo(*number)).unwrap().pixel_digest().unwrap();
-    let expected: BTreeSet<_> = photos.iter().map(id).collect();
+    let expected: BTreeSet<_> = photos.iter().copied().map(photo_id).collect();
     cluster.wait("the nodes have the references of the ledger", |it| {
         let content = |node| -> Option<BTreeMap<_, _>> {
             let files = references(it, node);
@@ -253,7 +282,6 @@ fn wait_for_photos(cluster: &Cluster, photos: &BTreeSet<u8>) {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "shows the steps of a failed run")]
 fn marks_erasures_crashes_and_replaced_members_end_with_the_same_references_everywhere() {
     let seed = std::env::var("STEGCLUSTER_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut rng = SmallRng::seed_from_u64(seed);

@@ -164,9 +164,9 @@ impl Contents {
 
     fn of_node(cluster: &Cluster, index: usize) -> Self {
         cluster.caught_up(index);
-        Self::parse(
-            &cluster.nodes[index].client.get("/admin/backup?references=false").unwrap().body,
-        )
+        let headers = [("x-backup-references", "false")];
+        let reply = cluster.nodes[index].client.request("GET", "/admin/backup", &headers);
+        Self::parse(&reply.unwrap().body)
     }
 }
 

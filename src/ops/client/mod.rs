@@ -410,12 +410,14 @@ impl Client {
         with_references: bool,
         sink: &mut dyn std::io::Write,
     ) -> ClientResult<u64> {
-        let references = if with_references { "" } else { "&references=false" };
-        let path = format!("/admin/backup?consistency={consistency}{references}");
+        let path = format!("/admin/backup?consistency={consistency}");
         let timeout = self.policy.attempt_timeout;
-        let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
+        let references = with_references.to_string();
+        let mut headers = vec![(stegcluster_api::codec::BACKUP_REFERENCES, references.as_str())];
+        headers
+            .extend(secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose())));
         let open = |server: &Server, token: Option<&Token>| {
-            transport::stream(&self.agent, server.url(), &path, token, header, timeout)
+            transport::stream(&self.agent, server.url(), &path, token, &headers, timeout)
         };
         let mut body = match open(server, self.servers.token_for(server)) {
             Err(error @ ClientError::Rejected { status: 401 | 403, .. }) => {

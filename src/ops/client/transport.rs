@@ -228,12 +228,12 @@ pub fn stream(
     server: &str,
     path: &str,
     token: Option<&Token>,
-    header: Option<(&str, &str)>,
+    headers: &[(&str, &str)],
     timeout: Duration,
 ) -> ClientResult<impl Read + use<>> {
     let mut request = agent.get(format!("{server}{path}"));
-    if let Some((name, value)) = header {
-        request = request.header(name, value);
+    for (name, value) in headers {
+        request = request.header(*name, *value);
     }
     let request = authorized(request, token)
         .config()

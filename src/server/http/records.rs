@@ -8,7 +8,9 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use stegcluster_api::backup::LastBackup;
-use stegcluster_api::codec::{BACKUP_SECRET, Consistency, RecordView, RecordsResponse};
+use stegcluster_api::codec::{
+    BACKUP_REFERENCES, BACKUP_SECRET, Consistency, RecordView, RecordsResponse,
+};
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
@@ -120,9 +122,6 @@ pub struct BackupQuery {
     #[serde(default)]
     #[param(default = Consistency::default)]
     consistency: Consistency,
-    /// False to leave out the references, which show the unmarked images, and are most of the file.
-    #[param(default = true, nullable = false)]
-    references: Option<bool>,
     /// For the dashboard, and not stable. The node checks the backup, and appends a line with the
     /// result. That line is no part of the file.
     #[serde(default)]
@@ -134,14 +133,19 @@ pub struct BackupQuery {
 /// JSON lines: a header, one line per record in commit order, and a trailer with the number of
 /// records and the CRC-32 of all previous lines. If the header has `references`, a line for each
 /// reference and a second trailer follow. A missing trailer indicates truncation.
-/// Responds with 400 if the keys cannot be sealed.
+/// `X-Backup-References: false` leaves out the references, which show the unmarked images, and are
+/// most of the file. Responds with 400 if the keys cannot be sealed.
 ///
 /// The watermark keys and the references are sealed with `X-Backup-Secret`, which has at least 16
-/// bytes. Without that header, they are sealed with the node's secret file if that is outside its data directory.
-/// Otherwise whoever has the backup can use them.
+/// bytes. Without that header, they are sealed with the node's secret file if that is outside its
+/// data directory. Otherwise whoever has the backup can use them.
 #[utoipa::path(
     get, path = "/admin/backup", tag = "Admin",
-    params(BackupQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
+    params(
+        BackupQuery,
+        ("X-Backup-Secret" = Option<String>, Header, nullable = false),
+        ("X-Backup-References" = Option<bool>, Header, nullable = false),
+    ),
     responses(
         (status = 200, description = "The ledger.", content((String = "application/jsonl"))),
         (status = 500),
@@ -158,8 +162,10 @@ pub async fn export(
     let too_short = || HttpError::BadRequest("X-Backup-Secret needs at least 16 bytes".into());
     let secret = headers.get(BACKUP_SECRET).map(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let secret = secret.map(|secret| secret.ok_or_else(too_short)).transpose()?;
-    let options =
-        ExportOptions { references: query.references.unwrap_or(true), report: query.report };
+    let no_boolean = || HttpError::BadRequest("X-Backup-References must be true or false".into());
+    let references = headers.get(BACKUP_REFERENCES).map(|it| it.to_str().ok()?.parse().ok());
+    let references = references.unwrap_or(Some(true)).ok_or_else(no_boolean)?;
+    let options = ExportOptions { references, report: query.report };
     let mut chunks = service.export(query.consistency, secret, options).await?;
     let by = by.as_ref().map(TokenName::as_str);
     tracing::info!(source = %conn.client.ip(), by, "handing out a backup");

@@ -213,8 +213,7 @@ async fn run_as_leader(
 /// Removes `node`, once the other members have its references, or the time for that is over.
 async fn remove(replica: &Replica, references: &References, node: &NodeName) -> AdminResult {
     let is_leader = replica.views.borrow().is_leader();
-    // A ledger that cannot be read stops the node, and so the removal.
-    let loss = if is_leader { references.rescue(node).await.ok().flatten() } else { None };
+    let loss = if is_leader { references.rescue(node.clone()).await } else { None };
     replica.members.remove(node).await?;
     let (lost_references, cost) = match loss {
         None => (None, String::new()),

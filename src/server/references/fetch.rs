@@ -1,43 +1,59 @@
 //! Gets the references that this node lacks from the other members. Begin with
 //! [`References::converge`], which does that in the background. A trace, a backup and the removal of
-//! a member do not wait for it, and fetch what they need.
+//! a member do not wait for it, and fetch what they need after a [`Survey`] of their own.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::join_all;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::ReferenceStatus;
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::limits::REFERENCE_FETCH_TIMEOUT;
+use stegcluster_api::limits::{REFERENCE_FETCH_TIMEOUT, REFERENCES_FEW_MAX};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_platform::clock;
 use stegcluster_types::Digest;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
-use super::offers::{self, Offer};
+use super::offers::{self, Offer, Offers};
 use super::peers::Peer;
 use super::{Ids, References};
 
-/// A peer sends at most this many references for one request. That takes 11 s at 30 Mbit/s.
-const BATCH_MAX: usize = 128;
-/// Up to this many missing references may be those of copies that are being marked right now.
-const FEW_MAX: usize = 16;
-/// The node that has marked sends such a reference within about this time.
+/// The node that has marked sends a new reference within about this time.
 const SPREAD_TIME: Duration = Duration::from_millis(500);
-/// A trace waits this long for a few references, and then lets a peer trace.
-const FEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often an idle node looks at its disk, and at its peers' last status. That sends nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// New records are collected for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// A peer whose status has failed gets this long for an answer.
+const SILENCE_MAX: Duration = Duration::from_millis(250);
 /// The delay after a transfer without any result doubles up to this.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// The references that this node lacks, and what the peers have answered about them.
+#[derive(Clone, Default)]
+pub struct Survey {
+    missing: Ids,
+    offers: Offers,
+}
+
+impl Survey {
+    /// Returns the missing references that a peer has.
+    pub fn fetchable(&self) -> BTreeSet<Digest> {
+        offers::offered(&self.offers, &self.missing)
+    }
+}
+
+/// A peer that has references which this node lacks.
+pub struct Holder {
+    pub peer: Peer,
+    /// True if it has every reference that this node has or could fetch.
+    pub has_all: bool,
+}
 
 /// The result of one request for references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,33 +70,30 @@ enum Fetched {
 pub enum Loss {
     /// Only that member has this many references.
     Certain(u64),
-    /// It does not respond, and no other member has this many references.
+    /// It does not say what it has, and no other member has this many references.
     Possible(u64),
 }
 
 impl References {
     /// Fetches what this node lacks, and counts it for the status, until the node stops.
     pub async fn converge(self, replica: Replica) {
-        let Some(store) = self.store.clone() else { return };
         let mut views = replica.views.subscribe();
+        let mut survey = Survey::default();
         let mut backoff = CHECK_INTERVAL;
         loop {
             let applied = views.borrow().applied;
-            match self.fetch_in_background(&replica).await {
+            match self.fetch_in_background(&replica, &mut survey).await {
                 Ok(Fetched::Progress) => backoff = CHECK_INTERVAL,
                 Ok(Fetched::Failed) => {
                     sleep(backoff).await;
                     backoff = BACKOFF_MAX.min(2 * backoff);
                 }
                 Ok(Fetched::NothingToAsk) => {
-                    // The references themselves come first, because they exist only a few times.
                     let until = clock::now() + CHECK_INTERVAL;
-                    while let Some(id) = store.next_unindexed().filter(|_| clock::now() < until) {
-                        let store = store.clone();
-                        self.rt.blocking(move || store.index(id)).await;
-                    }
+                    // The references themselves came first, because they exist only a few times.
+                    while clock::now() < until && self.index_one().await {}
                     let changed = async { drop(views.wait_for(|it| it.applied != applied).await) };
-                    if tokio::time::timeout_at(until, changed).await.is_ok() {
+                    if timeout_at(until, changed).await.is_ok() {
                         sleep(BATCH_INTERVAL).await;
                     }
                 }
@@ -90,31 +103,38 @@ impl References {
         }
     }
 
-    async fn fetch_in_background(&self, replica: &Replica) -> Result<Fetched, StoreError> {
-        let mut missing = self.missing().await?;
-        let mut outdated = self.peers_to_ask(&missing);
-        if !outdated.is_empty() && missing.len() <= FEW_MAX {
-            self.count(replica, missing.len(), None);
-            sleep(SPREAD_TIME).await;
-            missing = self.still_missing(&missing).await?;
-            outdated = self.peers_to_ask(&missing);
-        }
-        self.ask(outdated, &missing).await;
-        self.count(replica, missing.len(), Some(missing.len() - self.offered(&missing).len()));
-        self.fetch_batch(&missing).await
+    /// Gives one reference its entry in the index. Returns false if none lacks that.
+    async fn index_one(&self) -> bool {
+        let Some(store) = self.store.clone() else { return false };
+        let Some(id) = store.next_unindexed() else { return false };
+        self.rt.blocking(move || store.index(id)).await;
+        true
     }
 
-    /// Returns the peers that respond, and whose offer may have changed. Forgets the offers of those
-    /// that do not respond.
-    fn peers_to_ask(&self, missing: &BTreeSet<Digest>) -> Vec<Peer> {
+    async fn fetch_in_background(
+        &self,
+        replica: &Replica,
+        survey: &mut Survey,
+    ) -> Result<Fetched, StoreError> {
+        survey.missing = self.missing().await?;
         let mut peers = self.peers.all();
-        peers.retain(|peer| peer.responds && !missing.is_empty());
-        let mut offers = self.state.offers.lock();
-        offers.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
-        let is_current =
-            |peer: &Peer, offer: &Offer| offer.announced == peer.revision && offer.covers(missing);
-        peers.retain(|peer| !offers.get(&peer.id).is_some_and(|offer| is_current(peer, offer)));
-        peers
+        peers.retain(Peer::keeps_references);
+        survey.offers.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
+        peers.retain(|peer| {
+            let is_current =
+                |offer: &Offer| offer.announced == peer.revision && offer.covers(&survey.missing);
+            !survey.offers.get(&peer.id).is_some_and(is_current)
+        });
+        if !peers.is_empty() && (1..=REFERENCES_FEW_MAX).contains(&survey.missing.len()) {
+            self.count(replica, survey.missing.len(), None);
+            sleep(SPREAD_TIME).await;
+            survey.missing = self.still_missing(&survey.missing).await?;
+        }
+        self.ask(peers, survey).await;
+        self.state.offers.lock().clone_from(&survey.offers);
+        let missing = survey.missing.len();
+        self.count(replica, missing, Some(missing - survey.fetchable().len()));
+        self.fetch_batch(survey).await
     }
 
     /// Publishes the counts. Without a new count of the `unavailable` ones, the last one stays.
@@ -133,174 +153,160 @@ impl References {
         Ok(Arc::new(self.missing().await?.intersection(ids).copied().collect()))
     }
 
-    fn offered(&self, ids: &BTreeSet<Digest>) -> BTreeSet<Digest> {
-        offers::offered(&self.state.offers.lock(), ids)
-    }
-
-    /// Asks `peers` which of the `missing` references they have. Does not wait for a peer that has not
-    /// responded lately, if another one has them all.
-    async fn ask(&self, peers: Vec<Peer>, missing: &BTreeSet<Digest>) {
-        let mut awaited = peers.iter().filter(|peer| peer.responds).count();
-        let ask = |peer: Peer| async move {
-            let offer = self.offer_of(&peer, missing).await;
-            (peer, offer)
-        };
-        let mut answers: FuturesUnordered<_> = peers.into_iter().map(ask).collect();
-        while let Some((peer, offer)) = answers.next().await {
-            let mut offers = self.state.offers.lock();
-            match offer {
-                Ok(offer) => offers.insert(peer.id, offer),
-                Err(_) => offers.remove(&peer.id),
-            };
-            awaited -= usize::from(peer.responds);
-            if awaited == 0 && offers::offered(&offers, missing).len() == missing.len() {
-                return;
-            }
-        }
-    }
-
-    async fn offer_of(&self, peer: &Peer, missing: &BTreeSet<Digest>) -> Result<Offer, PeerError> {
-        let mut offer = self.state.offers.lock().get(&peer.id).cloned().unwrap_or_default();
-        offer.announced = peer.revision;
-        loop {
-            let question = offer.question(missing);
-            let answer = peer.ask(&question).await?;
-            offer.record(question, answer);
-            if offer.covers(missing) {
-                return Ok(offer);
-            }
-        }
-    }
-
-    /// Returns the missing references that a peer has now.
-    pub async fn fetchable(&self) -> Result<BTreeSet<Digest>, StoreError> {
+    /// Asks all peers which of the missing references they have now.
+    pub async fn survey(&self) -> Result<Survey, StoreError> {
         let peers = self.peers.all();
-        let missing = if peers.is_empty() { Ids::default() } else { self.missing().await? };
-        if !missing.is_empty() {
-            self.ask(peers, &missing).await;
+        if peers.is_empty() {
+            return Ok(Survey::default());
         }
-        Ok(self.offered(&missing))
+        let mut offers = self.state.offers.lock().clone();
+        offers.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
+        let mut survey = Survey { missing: self.missing().await?, offers };
+        self.ask(peers, &mut survey).await;
+        Ok(survey)
     }
 
-    /// Has one peer send some of the references `ids`.
-    async fn fetch_batch(&self, ids: &BTreeSet<Digest>) -> Result<Fetched, StoreError> {
+    /// Updates the offers of `peers`. One that does not answer has none afterwards.
+    async fn ask(&self, peers: Vec<Peer>, survey: &mut Survey) {
+        let Survey { missing, offers } = survey;
+        if missing.is_empty() {
+            return offers.clear();
+        }
+        let missing = &**missing;
+        let ask = |peer: Peer| {
+            let known = offers.remove(&peer.id).unwrap_or_default();
+            async move {
+                let offer = self.unless_silent(&peer, updated_offer(&peer, known, missing)).await?;
+                Some((peer.id, offer))
+            }
+        };
+        let answers = join_all(peers.into_iter().map(ask).collect_vec()).await;
+        offers.extend(answers.into_iter().flatten());
+    }
+
+    /// Returns the result of a `request`, unless it fails or `peer` no longer responds. The kernel of a
+    /// frozen peer keeps its connections open.
+    async fn unless_silent<T>(
+        &self,
+        peer: &Peer,
+        request: impl Future<Output = Result<T, PeerError>>,
+    ) -> Option<T> {
+        let mut request = std::pin::pin!(request);
+        loop {
+            if let Ok(result) = timeout(SILENCE_MAX, &mut request).await {
+                return result.ok();
+            }
+            self.peers.all().iter().find(|it| it.id == peer.id && it.responds)?;
+        }
+    }
+
+    /// Has one peer send some of the missing references.
+    async fn fetch_batch(&self, survey: &mut Survey) -> Result<Fetched, StoreError> {
         let Some(store) = self.store() else { return Ok(Fetched::NothingToAsk) };
-        let mut offered = self.offered(ids);
-        offered.retain(|id| !store.is_newer(*id));
-        if offered.is_empty() || self.check_room().await.is_err() {
+        let mut wanted = survey.fetchable();
+        wanted.retain(|id| !store.is_newer(*id));
+        if wanted.is_empty() || self.check_room().await.is_err() {
             return Ok(Fetched::NothingToAsk);
         }
         let _fetching = self.state.fetching.lock().await;
-        let Some((peer, batch)) = self.choose_sender(&*self.still_missing(&offered).await?) else {
+        survey.missing = self.still_missing(&survey.missing).await?;
+        wanted.retain(|id| survey.missing.contains(id));
+        if wanted.is_empty() {
             return Ok(Fetched::Progress);
-        };
-        let unread = tokio::select! {
-            unread = peer.request(&batch) => unread.ok(),
-            () = self.wait_until_silent(&peer) => None,
-        };
-        let left = self.still_missing(&batch.iter().copied().collect()).await?;
-        let mut offers = self.state.offers.lock();
-        let has_progress =
-            left.len() < batch.len() || unread.as_ref().is_some_and(|it| !it.is_empty());
-        match (unread, offers.get_mut(&peer.id)) {
-            (Some(unread), Some(offer)) => unread.into_iter().for_each(|id| offer.withdraw(id)),
-            (Some(_), None) => {}
-            (None, _) => drop(offers.remove(&peer.id)),
         }
+        // The leader comes last, because its queue delays every write, and the news of its crash.
+        let senders = self.peers.all().into_iter().filter_map(|peer| {
+            let offer = survey.offers.get(&peer.id)?;
+            let batch = offer.batch(&wanted);
+            if batch.is_empty() { None } else { Some((offer.failures, peer, batch)) }
+        });
+        let sender = senders.min_by_key(|(failures, peer, _)| (*failures, peer.is_leader));
+        let Some((_, peer, batch)) = sender else { return Ok(Fetched::NothingToAsk) };
+        let unread = self.unless_silent(&peer, peer.request(&batch)).await.unwrap_or_default();
+        survey.missing = self.still_missing(&survey.missing).await?;
+        let has_progress =
+            !unread.is_empty() || batch.iter().any(|id| !survey.missing.contains(id));
+        let offer = survey.offers.entry(peer.id).or_default();
+        offer.withdraw(unread);
+        offer.failures = if has_progress { 0 } else { offer.failures + 1 };
         Ok(if has_progress { Fetched::Progress } else { Fetched::Failed })
     }
 
-    /// Returns a peer that has some of `ids`, and those. The leader comes last, because its queue
-    /// delays every write, and the news of its crash.
-    fn choose_sender(&self, ids: &BTreeSet<Digest>) -> Option<(Peer, Vec<Digest>)> {
-        let peers = self.peers.all().into_iter().sorted_by_key(|peer| peer.is_leader);
-        let offers = self.state.offers.lock();
-        peers.into_iter().find_map(|peer| {
-            let offer = offers.get(&peer.id)?;
-            let batch =
-                ids.iter().filter(|id| offer.has(id)).take(BATCH_MAX).copied().collect_vec();
-            if batch.is_empty() { None } else { Some((peer, batch)) }
-        })
-    }
-
-    /// Waits until `peer` no longer responds. The kernel of a frozen peer keeps its connections open.
-    async fn wait_until_silent(&self, peer: &Peer) {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            if !self.peers.all().iter().any(|it| it.id == peer.id && it.responds) {
-                return;
-            }
-        }
-    }
-
-    /// Fetches the references `ids` for at most `time`, as far as the peers have offered them.
-    pub async fn fetch(&self, ids: &BTreeSet<Digest>, time: Duration) -> Result<(), StoreError> {
+    /// Fetches the missing references for at most `time`, as far as the peers have offered them.
+    pub async fn fetch(&self, survey: &mut Survey, time: Duration) -> Result<(), StoreError> {
         let fetch = async {
-            // Each failure rules out one sender.
-            let mut attempts = self.peers.all().len();
+            // After a failure, another peer is asked.
+            let mut attempts = survey.offers.len();
             while attempts > 0 {
-                match self.fetch_batch(&*self.still_missing(ids).await?).await? {
+                match self.fetch_batch(survey).await? {
                     Fetched::Progress => {}
                     Fetched::Failed => attempts -= 1,
                     Fetched::NothingToAsk => break,
                 }
             }
-            Ok(())
+            Ok::<_, StoreError>(())
         };
-        timeout(time, fetch).await.unwrap_or(Ok(()))
+        timeout(time, fetch).await.unwrap_or(Ok(()))?;
+        survey.missing = self.still_missing(&survey.missing).await?;
+        Ok(())
     }
 
-    /// Gets the references that a trace lacks, if they are few. Returns those that it still lacks and
-    /// that a peer has.
-    pub async fn fetch_few(&self) -> Result<Ids, StoreError> {
-        let fetchable = self.fetchable().await?;
-        if fetchable.is_empty() || fetchable.len() > FEW_MAX {
-            return Ok(Arc::new(fetchable));
-        }
-        self.fetch(&fetchable, FEW_TIMEOUT).await?;
-        self.still_missing(&fetchable).await
-    }
-
-    /// Returns the peer with the most references, if it has more than this node, and one of `lacking`.
-    pub async fn better_peer(&self, lacking: &BTreeSet<Digest>) -> Option<Peer> {
-        let own_count = self.held().await.len();
-        let peers = self.peers.all();
-        let offers = self.state.offers.lock();
-        let offered = peers.into_iter().filter_map(|peer| Some((offers.get(&peer.id)?, peer)));
-        let better = offered
-            .filter(|(offer, _)| offer.count > own_count && lacking.iter().any(|id| offer.has(id)));
-        better
-            .min_by_key(|(offer, peer)| (Reverse(offer.count), peer.is_leader))
-            .map(|(_, peer)| peer)
+    /// Returns the peers that have some of the missing references, the one with the most first.
+    pub async fn holders(&self, survey: &Survey) -> Vec<Holder> {
+        let lacking = survey.fetchable();
+        let all_count = self.held().await.len() + lacking.len();
+        let peers = self.peers.all().into_iter();
+        peers
+            .filter_map(|peer| Some((survey.offers.get(&peer.id)?, peer)))
+            .filter(|(offer, _)| lacking.iter().any(|id| offer.has(id)))
+            .sorted_by_key(|(offer, peer)| (Reverse(offer.count), peer.is_leader))
+            .map(|(offer, peer)| Holder { peer, has_all: offer.count >= all_count })
+            .collect()
     }
 
     /// Waits a limited time until another member has each reference that only `leaving` has. Returns
-    /// `None` if that is no peer.
-    pub async fn rescue(&self, leaving: &NodeName) -> Result<Option<Loss>, StoreError> {
+    /// `None` if that is no peer, or if the ledger cannot be read.
+    pub async fn rescue(&self, leaving: NodeName) -> Option<Loss> {
+        let this = self.clone();
+        // The caller is on Raft's runtime, and the sets of ids may be large.
+        self.rt.spawn("rescue", async move { this.rescue_here(&leaving).await }).await.ok()?
+    }
+
+    async fn rescue_here(&self, leaving: &NodeName) -> Option<Loss> {
         let deadline = clock::now() + REFERENCE_FETCH_TIMEOUT;
         loop {
-            let peers = self.peers.all();
-            let Some(peer) = peers.iter().find(|peer| peer.name == *leaving).cloned() else {
-                return Ok(None);
-            };
-            let missing = self.missing().await?;
-            if missing.is_empty() {
-                return Ok(Some(Loss::Certain(0)));
+            let peer = self.peers.all().into_iter().find(|peer| peer.name == *leaving)?;
+            let mut survey = self.survey().await.ok()?;
+            let offer = survey.offers.remove(&peer.id);
+            let mut sole = &*survey.missing - &survey.fetchable();
+            sole.retain(|id| offer.as_ref().is_none_or(|offer| offer.has(id)));
+            let count = sole.len() as u64;
+            let may_arrive = count > 0 && (offer.is_some() || peer.keeps_references());
+            if !may_arrive || clock::now() >= deadline {
+                return Some(offer.map_or(Loss::Possible(count), |_| Loss::Certain(count)));
             }
-            self.ask(peers, &missing).await;
-            let mut others = self.state.offers.lock().clone();
-            let own_offer = others.remove(&peer.id);
-            let mut sole = &*missing - &offers::offered(&others, &missing);
-            let Some(own_offer) = own_offer else {
-                return Ok(Some(Loss::Possible(sole.len() as u64)));
-            };
-            sole.retain(|id| own_offer.has(id));
-            if sole.is_empty() || clock::now() >= deadline {
-                return Ok(Some(Loss::Certain(sole.len() as u64)));
-            }
-            self.fetch(&sole, deadline.saturating_duration_since(clock::now())).await?;
+            survey.missing = Arc::new(sole);
+            survey.offers.extend(offer.map(|offer| (peer.id, offer)));
+            self.fetch(&mut survey, deadline.saturating_duration_since(clock::now())).await.ok()?;
             // If this node cannot keep them, the others fetch them meanwhile.
             sleep(BATCH_INTERVAL).await;
+        }
+    }
+}
+
+/// Asks `peer` until its `offer` covers the `missing` references.
+async fn updated_offer(
+    peer: &Peer,
+    mut offer: Offer,
+    missing: &BTreeSet<Digest>,
+) -> Result<Offer, PeerError> {
+    offer.announced = peer.revision;
+    loop {
+        let question = offer.question(missing);
+        let answer = peer.ask(&question).await?;
+        offer.record(question, answer);
+        if offer.covers(missing) {
+            return Ok(offer);
         }
     }
 }

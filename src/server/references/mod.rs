@@ -29,7 +29,7 @@ use stegcluster_cluster::submit::LedgerAccess;
 use stegcluster_platform::rt::ClientRt;
 use stegcluster_types::Digest;
 
-pub use self::fetch::Loss;
+pub use self::fetch::{Holder, Loss};
 pub use self::file::{ReferenceFile, Unusable};
 use self::offers::Offers;
 pub use self::peers::Peer;
@@ -61,6 +61,7 @@ pub struct References {
 struct SharedState {
     /// Held while the disk is read.
     missing: Mutex<MissingReferences>,
+    /// What the peers have last answered in the background. Every other survey begins with this.
     offers: Mutex<Offers>,
     /// Held while a peer sends references, so that none is fetched twice.
     fetching: tokio::sync::Mutex<()>,
@@ -93,9 +94,9 @@ impl References {
         self.store.as_ref()
     }
 
-    /// Returns the number of other members.
-    pub fn peers_count(&self) -> usize {
-        self.peers.all().len()
+    /// Returns true if another member may keep references.
+    pub fn has_keeping_peer(&self) -> bool {
+        self.peers.all().iter().any(|peer| peer.revision.is_some() || !peer.has_status)
     }
 
     /// Returns what the node's status says about its references. Does not block.

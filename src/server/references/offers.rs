@@ -3,6 +3,7 @@
 //! A node asks a peer about each reference once. After that, the peer only says what it has added.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::RaftId;
@@ -10,6 +11,8 @@ use stegcluster_types::Digest;
 
 /// One question has at most this many ids, which take 67 kB.
 const IDS_MAX: usize = 1000;
+/// A peer sends at most this many references for one request. That takes 11 s at 30 Mbit/s.
+const BATCH_MAX: usize = 128;
 
 /// Asks a peer which references it has.
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,7 +22,7 @@ pub struct Question {
     pub since: Option<u64>,
 }
 
-/// What a peer has. The default is the answer of one that keeps no references.
+/// What a peer has.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Answer {
     pub revision: u64,
@@ -38,7 +41,9 @@ pub struct Offer {
     revision: Option<u64>,
     /// See [`Answer::count`].
     pub count: usize,
-    has: BTreeMap<Digest, bool>,
+    has: Arc<BTreeMap<Digest, bool>>,
+    /// The requests in a row that have brought nothing.
+    pub failures: usize,
     /// The revision in the peer's status when it last answered. That status may lag behind.
     pub announced: Option<u64>,
 }
@@ -46,24 +51,25 @@ pub struct Offer {
 impl Offer {
     /// Returns the next question about the `missing` references, and forgets all others.
     pub fn question(&mut self, missing: &BTreeSet<Digest>) -> Question {
-        self.has.retain(|id, _| missing.contains(id));
+        Arc::make_mut(&mut self.has).retain(|id, _| missing.contains(id));
         let unknown = missing.iter().filter(|id| !self.has.contains_key(id));
         Question { ids: unknown.take(IDS_MAX).copied().collect(), since: self.revision }
     }
 
     /// Records the `answer` to `question`.
     pub fn record(&mut self, question: Question, answer: Answer) {
+        let known = Arc::make_mut(&mut self.has);
         match answer.added {
             Some(added) => {
                 for id in added {
-                    self.has.entry(id).and_modify(|has| *has = true);
+                    known.entry(id).and_modify(|has| *has = true);
                 }
             }
             None if self.revision == Some(answer.revision) => {}
-            None => self.has.clear(),
+            None => known.clear(),
         }
         let has = answer.has.into_iter().chain(std::iter::repeat(false));
-        self.has.extend(question.ids.into_iter().zip(has));
+        known.extend(question.ids.into_iter().zip(has));
         self.revision = Some(answer.revision);
         self.count = answer.count;
     }
@@ -77,9 +83,21 @@ impl Offer {
         self.has.get(id) == Some(&true)
     }
 
-    /// Records that the peer could not send `id` after all.
-    pub fn withdraw(&mut self, id: Digest) {
-        self.has.insert(id, false);
+    /// Returns those of `ids` that the peer should send next. After a failure that is one, and
+    /// another each time, because this node may be unable to store any, or only this one.
+    pub fn batch(&self, ids: &BTreeSet<Digest>) -> Vec<Digest> {
+        let offered = ids.iter().filter(|id| self.has(id)).copied();
+        match self.failures {
+            0 => offered.take(BATCH_MAX).collect(),
+            failures => Vec::from_iter(offered.cycle().nth(failures)),
+        }
+    }
+
+    /// Records that the peer could not send `ids` after all.
+    pub fn withdraw(&mut self, ids: Vec<Digest>) {
+        for id in ids {
+            Arc::make_mut(&mut self.has).insert(id, false);
+        }
     }
 }
 
@@ -112,5 +130,15 @@ mod tests {
         assert_eq!(ask(8, Some(vec![first])), (0, true, true));
         assert_eq!(ask(99, None), (0, false, false));
         assert_eq!(ask(99, Some(vec![])), (1000, false, false));
+    }
+
+    #[test]
+    fn failed_transfer_is_repeated_with_one_reference_and_then_with_another() {
+        let ids = [1, 2, 3].map(|byte| Digest([byte; 32]));
+        let mut offer = Offer::default();
+        let question = offer.question(&ids.into());
+        offer.record(question, Answer { has: vec![true, false, true], ..Answer::default() });
+        let batch = |failures| Offer { failures, ..offer.clone() }.batch(&ids.into());
+        assert_eq!([0, 1, 2].map(batch), [vec![ids[0], ids[2]], vec![ids[2]], vec![ids[0]]]);
     }
 }

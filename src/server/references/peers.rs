@@ -5,14 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::StatusCode;
 use parking_lot::Mutex;
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_api::limits::{REFERENCE_BYTES_MAX, TRANSFER_TIMEOUT};
+use stegcluster_api::limits::{REFERENCE_BYTES_MAX, REFERENCE_FETCH_TIMEOUT, TRANSFER_TIMEOUT};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::parts::{self, PartReader};
@@ -24,13 +22,12 @@ use tokio::sync::Semaphore;
 
 use super::file::ReferenceFile;
 use super::offers::{Answer, Question};
-use super::{References, WRITES_MAX};
+use super::{ReferenceError, References, WRITES_MAX};
 
 const ASK: &str = "/references/ask";
 const SEND: &str = "/references/send";
 const STORE: &str = "/references/store";
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many new references are on their way to one peer at once.
 const NEW_TRANSFERS_MAX: usize = 2;
 /// How many references a sender reads ahead.
@@ -55,6 +52,7 @@ pub struct Peer {
     pub(super) is_leader: bool,
     /// False if the last request for its status has failed.
     pub(super) responds: bool,
+    pub(super) has_status: bool,
     /// The revision of its references in its last status.
     pub(super) revision: Option<u64>,
     /// Has a permit for each new reference that may be sent to it now.
@@ -76,7 +74,7 @@ impl Peers {
         let describe = |member: &Member| {
             let statuses = replica.statuses.all();
             let known = statuses.get(&member.name);
-            let references = known.and_then(|known| known.status.as_ref()?.references);
+            let status = known.and_then(|known| known.status.as_ref());
             let permits = new_transfers.entry(member.raft_id);
             Peer {
                 id: member.raft_id,
@@ -85,7 +83,8 @@ impl Peers {
                 is_voter: member.voter,
                 is_leader: view.leader == Some(member.raft_id),
                 responds: known.is_none_or(|known| known.last_error.is_none() && !known.dead),
-                revision: references.map(|references| references.revision),
+                has_status: status.is_some(),
+                revision: status.and_then(|status| Some(status.references?.revision)),
                 new_transfers: Arc::clone(
                     permits.or_insert_with(|| Arc::new(Semaphore::new(NEW_TRANSFERS_MAX))),
                 ),
@@ -103,13 +102,13 @@ impl Peers {
 }
 
 impl Peer {
+    /// Returns true if the peer responds, and its status says that it keeps references.
+    pub(super) fn keeps_references(&self) -> bool {
+        self.responds && self.revision.is_some()
+    }
+
     pub(super) async fn ask(&self, question: &Question) -> Result<Answer, PeerError> {
-        match self.link.call(ASK, question, ASK_TIMEOUT).await {
-            Err(PeerError::Rejected { status, .. }) if status == StatusCode::NOT_FOUND => {
-                Ok(Answer::default())
-            }
-            answer => answer,
-        }
+        self.link.call(ASK, question, REFERENCE_FETCH_TIMEOUT).await
     }
 
     /// Has the peer send these references to this node. Returns those that it could not read.
@@ -135,7 +134,7 @@ impl References {
     pub fn mount(&self, routes: &mut Routes) {
         let this = self.clone();
         routes.json(ASK, Access::Members, move |_, question| async move {
-            Ok(this.answer(question).await)
+            this.answer(question).await.map_err(Rejection::unavailable)
         });
         let this = self.clone();
         routes.json(SEND, Access::Members, move |envelope, ids| async move {
@@ -150,8 +149,8 @@ impl References {
         });
     }
 
-    async fn answer(&self, question: Question) -> Answer {
-        let Some(store) = self.store.clone() else { return Answer::default() };
+    async fn answer(&self, question: Question) -> Result<Answer, ReferenceError> {
+        let store = self.store.clone().ok_or(ReferenceError::TurnedOff)?;
         let answer = move || {
             // A reference that arrives after this line is in the next answer.
             let (revision, added) = store.added_since(question.since);
@@ -159,7 +158,7 @@ impl References {
             let has = question.ids.iter().map(|id| held.contains(id)).collect();
             Answer { revision, count: held.len(), has, added }
         };
-        self.rt.blocking(answer).await
+        Ok(self.rt.blocking(answer).await)
     }
 
     /// Sends the references `ids` to `peer`. Returns those that this node could not read.
@@ -194,7 +193,7 @@ impl References {
             let Ok(file) = file else { return Ok(false) };
             let kept = this.keep(&file).await;
             Ok(kept
-                .inspect_err(|cause| tracing::debug!(%cause, "a reference was not stored"))
+                .inspect_err(|cause| tracing::warn!(%cause, "a peer's reference was not stored"))
                 .unwrap_or(false))
         };
         let results = files.map_ok(keep).try_buffer_unordered(WRITES_MAX).boxed();

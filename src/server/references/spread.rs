@@ -34,11 +34,11 @@ impl References {
     /// # Errors
     /// It lacks the reference, and no member could keep one.
     pub fn should_make(&self, id: Digest) -> Result<bool, ReferenceError> {
-        let Some(store) = self.store() else { return Ok(false) };
+        let Some(store) = self.store() else { return Ok(self.has_keeping_peer()) };
         if store.read(id).is_some() {
             return Ok(false);
         }
-        if self.peers.all().is_empty() {
+        if !self.has_keeping_peer() {
             store.check_room()?;
         }
         Ok(true)

@@ -24,7 +24,8 @@ impl Service {
     pub(super) async fn has_references_to_save(&self) -> Result<bool> {
         let references = &self.deps().references;
         Ok(!self.watermark_keys().await?.is_empty()
-            && (!references.held().await.is_empty() || !references.fetchable().await?.is_empty()))
+            && (!references.held().await.is_empty()
+                || !references.survey().await?.fetchable().is_empty()))
     }
 
     /// Stores those of the `files` that the ledger wants. Each has the id of its reference. If they
@@ -87,12 +88,13 @@ pub(super) fn write_references(
                 None => _ = unread.insert(id),
             }
         }
-        let elsewhere = &runtime.block_on(references.fetchable())? & &unread;
+        let mut survey = runtime.block_on(references.survey())?;
+        let elsewhere = &survey.fetchable() & &unread;
         if unread.is_empty() || unread.len() == count_before {
             sink(writer.finish(elsewhere.len() as u64));
             return Ok(());
         }
-        runtime.block_on(references.fetch(&elsewhere, REFERENCE_FETCH_TIMEOUT))?;
+        runtime.block_on(references.fetch(&mut survey, REFERENCE_FETCH_TIMEOUT))?;
         count_before = unread.len();
         waiting = unread;
     }

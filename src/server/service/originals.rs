@@ -93,7 +93,7 @@ impl Service {
         };
         let (index, originals) = self.blocking(find).await?;
         let references = self.deps().references.clone();
-        if references.store().is_none() {
+        if references.store().is_none() && !references.has_keeping_peer() {
             return Ok(Some(ReferenceError::TurnedOff));
         }
         let cost = cost::trace(originals[0].upload.file.info(), &[]);

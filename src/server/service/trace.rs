@@ -2,14 +2,16 @@
 
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::limits::REFERENCE_FETCH_TIMEOUT;
+use stegcluster_api::limits::{
+    REFERENCE_FETCH_TIMEOUT, REFERENCES_FEW_MAX, REFERENCES_FEW_TIMEOUT,
+};
 use stegcluster_api::record::{ChainHead, WatermarkId};
 use stegcluster_api::trace::{SearchedOriginals, TraceResponse};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
 use stegcluster_report::Report;
-use stegcluster_types::{Digest, Warning};
+use stegcluster_types::{Digest, Remedy, Warning};
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Query, Reference, SuspectImage, trace_with_references,
 };
@@ -23,7 +25,7 @@ use super::trace_response::{
 };
 use super::upload::InspectedImage;
 use super::{Result, Service, ServiceError, cost};
-use crate::references::{ReferenceStore, Shortfall};
+use crate::references::{Holder, ReferenceStore, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
 
 /// Which node may do a trace.
@@ -105,31 +107,38 @@ impl Service {
         let losses = || references.store().map(ReferenceStore::losses);
         let losses_before = losses();
         let traced = self.trace_files(tracer, &request).await?;
-        if losses() == losses_before || references.peers_count() == 0 {
+        if losses() == losses_before || !references.has_keeping_peer() {
             return Ok(traced);
         }
         self.trace_files(tracer, &request).await
     }
 
     /// Gets the references that this node lacks and a peer has. Returns the result of the trace if
-    /// that peer has done it instead.
+    /// such a peer has done it instead.
     async fn fetch_or_forward(
         &self,
         tracer: Tracer,
         request: &TraceRequest,
     ) -> Result<Option<TraceResponse>> {
         let references = &self.deps().references;
-        let lacking = references.fetch_few().await?;
-        if lacking.is_empty() {
+        let mut survey = references.survey().await?;
+        match survey.fetchable().len() {
+            0 => return Ok(None),
+            1..=REFERENCES_FEW_MAX => references.fetch(&mut survey, REFERENCES_FEW_TIMEOUT).await?,
+            _ => {}
+        }
+        if tracer == Tracer::ThisNode {
             return Ok(None);
         }
-        if tracer == Tracer::AnyMember
-            && let Some(peer) = references.better_peer(&lacking).await
-            && let Some(response) = forward(&peer, request).await
-        {
-            return Ok(Some(response));
+        for Holder { peer, has_all } in references.holders(&survey).await {
+            // If the peer lacks the leak's reference, another member may have it.
+            if let Some(response) = forward(&peer, request).await
+                && (has_all || response.remedy != Some(Remedy::AddOriginal))
+            {
+                return Ok(Some(response));
+            }
         }
-        references.fetch(&lacking, REFERENCE_FETCH_TIMEOUT).await?;
+        references.fetch(&mut survey, REFERENCE_FETCH_TIMEOUT).await?;
         Ok(None)
     }
 
@@ -212,7 +221,7 @@ impl Service {
         let cost = cost + layers_max as u64 * cost::ORIGINAL_BYTES;
         let cache = self.deps().covers.clone();
         let search = move |_: Reservation| {
-            let SearchInput { image, exact, index, .. } = &input;
+            let SearchInput { image, exact, index, is_blind } = &input;
             let open = |it: &KnownOriginal| cache.get_or_load(it.cache_key(), || it.open());
             let opened: Vec<_> = originals.iter().map(open).try_collect()?;
             let suspect = match originals.is_empty() && store.is_none() {
@@ -222,15 +231,17 @@ impl Service {
             let exact = exact.map(|id| id.0);
             let query =
                 Query { suspect: &suspect, originals: &opened, exact, effort: Effort::Full };
+            let ledger = &index.ledger;
             let mut made = Vec::new();
+            if !is_blind {
+                let pairs = originals.iter().zip(&opened);
+                for (known, original) in pairs.unique_by(|(known, _)| known.reference_id) {
+                    let make = || Ok(Reference::new(original));
+                    made.extend(make_if_missing(&references, ledger, known.marked_as, make)?);
+                }
+            }
             let findings = match &store {
                 Some(store) => {
-                    let ledger = &index.ledger;
-                    let pairs = originals.iter().zip(&opened);
-                    for (known, original) in pairs.unique_by(|(known, _)| known.reference_id) {
-                        let make = || Ok(Reference::new(original));
-                        made.extend(make_if_missing(&references, ledger, known.marked_as, make)?);
-                    }
                     trace_with_references(index, query, &NodeArchive { store, ledger }, layers_max)?
                 }
                 None => stegcluster_watermark::trace(index, query)?,

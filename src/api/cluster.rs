@@ -318,7 +318,7 @@ pub struct NodeStatus {
 pub struct ReferenceStatus {
     /// The references that the node lacks. It fetches them from the other members.
     pub missing: u64,
-    /// Those of `missing` that no other member has, of the members that respond.
+    /// Those of `missing` that no other member can send.
     pub unavailable: u64,
     /// Changes when the node starts, and whenever it gets a reference.
     pub revision: u64,

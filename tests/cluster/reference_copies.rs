@@ -126,7 +126,7 @@ fn peers_without_references_fail_no_mark_and_let_the_other_node_trace() {
     // The first node leaves, as soon as the second can keep them.
     replace_with_default_settings(&mut cluster, 1);
     cluster.wait_healthy();
-    expect_output(&cluster, &["members", "remove", "n1", "--json"], 0, r#""lost_references":0"#);
+    expect_output(&cluster, &["members", "remove", "n1", "--json"], 0, r#""lost_references": 0"#);
     assert_eq!(references(&cluster, 1).len(), 2);
 }
 
@@ -135,7 +135,6 @@ fn lost_reference_shows_without_harm_to_health_and_spreads_from_an_original() {
     let mut cluster = Cluster::formed(3, &[]);
     let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
     wait_for_counts(&cluster, [1, 1, 1]);
-    assert!(!expect(&cluster, 0, &["status"]).contains("references:"));
     (0..3).for_each(|node| cluster.kill(node));
     for node in 0..3 {
         fs::remove_file(&references(&cluster, node)[0]).unwrap();
@@ -143,17 +142,18 @@ fn lost_reference_shows_without_harm_to_health_and_spreads_from_an_original() {
     }
     cluster.wait_healthy();
     (0..3).for_each(|node| wait_for_status(&cluster, node, 1, 1));
-    expect_output(&cluster, &["status"], 0, "no member that responds has one for 1 image");
+    expect_output(&cluster, &["status"], 0, "references: 1 cannot be fetched from any member");
     sender.assert_traced(port, "leak.png", false);
 
     cluster.kill(2);
     cluster.wait_healthy();
     let remove = ["members", "remove", "n3", "--json"];
     let text = expect_output(&cluster, &remove, 0, "the other members lack 1 reference");
-    assert!(text.contains(r#""lost_references":1"#), "{text}");
+    assert!(text.contains(r#""lost_references": 1"#), "{text}");
     sender.assert_traced(port, "leak.png --original photo.png", true);
     wait_for_counts(&cluster, [1, 1, 0]);
-    wait_for_status(&cluster, 1, 0, 0);
+    let has_no_line = |it: &Cluster| !expect(it, 0, &["status"]).contains("references:");
+    cluster.wait("no reference is missing", |it| has_no_line(it).then_some(()));
 }
 
 #[test]
@@ -206,8 +206,16 @@ fn restored_ledger_traces_as_well_as_the_lost_one() {
     drop(cluster);
 
     let cluster = Cluster::formed(1, &[]);
-    sender.run(port_of(&cluster), "backup restore plain.jsonl", 0);
-    assert!(fs::read(&references(&cluster, 0)[0]).unwrap() == intact);
+    let port = port_of(&cluster);
+    fs::write(sender.path("cut.jsonl"), &plain[..plain.len() / 2]).unwrap();
+    assert!(sender.run(port, "backup restore cut.jsonl", 1).contains("references are truncated"));
+    assert!(sender.run(port, "backup restore cut.jsonl --partial", 1).contains("1 added"));
+    for renewal in ["backup restore plain.jsonl", "mark photo.png --for anna"] {
+        assert!(references(&cluster, 0).is_empty());
+        sender.run(port, renewal, 0);
+        assert!(fs::read(&references(&cluster, 0)[0]).unwrap() == intact, "{renewal}");
+        fs::remove_file(&references(&cluster, 0)[0]).unwrap();
+    }
 }
 
 #[test]

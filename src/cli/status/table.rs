@@ -84,8 +84,7 @@ fn missing_references(nodes: &[NodeStatus]) -> Option<String> {
         }
     }
     if unavailable > 0 {
-        let images = counted(unavailable, "image");
-        clauses.push(format!("no member that responds has one for {images}"));
+        clauses.push(format!("{unavailable} cannot be fetched from any member"));
     }
     if clauses.is_empty() { None } else { Some(format!("references: {}", clauses.join("; "))) }
 }

@@ -76,7 +76,7 @@ metrics! {
     cover_lookups_total: IntCounterVec::new(["outcome"]), "Lookups in the cover cache: hit or miss.";
     covers_evicted_total: IntCounter::with_opts(), "Entries evicted from the cover cache.";
     references_missing: IntGauge::with_opts(), "Marked images whose reference this node lacks.";
-    references_unavailable: IntGauge::with_opts(), "Those of the missing references that no other member has, of the members that respond.";
+    references_unavailable: IntGauge::with_opts(), "Those of the missing references that no other member can send.";
     image_index_bytes: IntGauge::with_opts(), "Memory of the index of images, which jobs cannot use.";
     covers: IntGauge::with_opts(), "Entries in the cover cache. A cover can have several.";
     covers_bytes: IntGauge::with_opts(), "Memory that the cover cache uses.";

@@ -116,7 +116,11 @@ impl References {
         replica: &Replica,
         survey: &mut Survey,
     ) -> Result<Fetched, StoreError> {
-        survey.missing = self.missing().await?;
+        let earlier = std::mem::replace(&mut survey.missing, self.missing().await?);
+        if (1..=REFERENCES_FEW_MAX).contains(&survey.missing.difference(&earlier).count()) {
+            sleep(SPREAD_TIME).await;
+            survey.missing = self.still_missing(&survey.missing).await?;
+        }
         let mut peers = self.peers.all();
         peers.retain(Peer::keeps_references);
         survey.offers.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
@@ -125,26 +129,16 @@ impl References {
                 |offer: &Offer| offer.announced == peer.revision && offer.covers(&survey.missing);
             !survey.offers.get(&peer.id).is_some_and(is_current)
         });
-        if !peers.is_empty() && (1..=REFERENCES_FEW_MAX).contains(&survey.missing.len()) {
-            self.count(replica, survey.missing.len(), None);
-            sleep(SPREAD_TIME).await;
-            survey.missing = self.still_missing(&survey.missing).await?;
-        }
         self.ask(peers, survey).await;
         self.state.offers.lock().clone_from(&survey.offers);
-        let missing = survey.missing.len();
-        self.count(replica, missing, Some(missing - survey.fetchable().len()));
+        self.publish_counts(replica, survey);
         self.fetch_batch(survey).await
     }
 
-    /// Publishes the counts. Without a new count of the `unavailable` ones, the last one stays.
-    fn count(&self, replica: &Replica, missing: usize, unavailable: Option<usize>) {
-        let mut counted = self.state.counted.lock();
-        let earlier = counted.unwrap_or_default();
-        let missing = missing as u64;
-        let unavailable =
-            unavailable.map_or(earlier.unavailable.min(missing), |count| count as u64);
-        *counted = Some(ReferenceStatus { missing, unavailable, ..earlier });
+    fn publish_counts(&self, replica: &Replica, survey: &Survey) {
+        let missing = survey.missing.len() as u64;
+        let unavailable = missing - survey.fetchable().len() as u64;
+        *self.state.counted.lock() = Some(ReferenceStatus { missing, unavailable, revision: 0 });
         replica.metrics.references_missing.set(missing.cast_signed());
         replica.metrics.references_unavailable.set(unavailable.cast_signed());
     }

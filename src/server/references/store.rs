@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{Mode, OFlags};
@@ -73,6 +73,8 @@ struct StoreMemory {
     listing: Option<(DirState, Ids)>,
     /// The files that a later version has written.
     newer: BTreeSet<Digest>,
+    /// The files whose last read has failed.
+    unreadable: BTreeSet<Digest>,
     /// The added references that have no entry in the index yet.
     unindexed: BTreeSet<Digest>,
     /// Begins at random, and counts the additions.
@@ -83,11 +85,25 @@ struct StoreMemory {
     losses: u64,
 }
 
+impl StoreMemory {
+    /// Records that the file `id` is usable now.
+    fn add(&mut self, id: Digest) {
+        self.newer.remove(&id);
+        self.unreadable.remove(&id);
+        self.unindexed.insert(id);
+        self.revision += 1;
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(id);
+    }
+}
+
 /// Changes with the list of usable files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DirState {
     /// This shows what other programs do. It is too coarse for the node's own changes.
-    modified: Option<SystemTime>,
+    changed: Option<(i64, i64)>,
     revision: u64,
     losses: u64,
 }
@@ -132,9 +148,9 @@ impl ReferenceStore {
 
     /// Returns the ids of the references, without reading them. An unreadable directory has none.
     pub fn ids(&self) -> Ids {
-        let modified = self.dir.metadata().and_then(|dir| dir.modified()).ok();
+        let changed = self.dir.metadata().map(|dir| (dir.ctime(), dir.ctime_nsec())).ok();
         let memory = self.memory.lock();
-        let state = DirState { modified, revision: memory.revision, losses: memory.losses };
+        let state = DirState { changed, revision: memory.revision, losses: memory.losses };
         if let Some((listed, ids)) = &memory.listing
             && *listed == state
         {
@@ -144,6 +160,7 @@ impl ReferenceStore {
         let Ok(mut ids) = self.list() else { return Ids::default() };
         let mut memory = self.memory.lock();
         memory.newer.retain(|id| ids.remove(id));
+        memory.unreadable.retain(|id| ids.remove(id));
         let ids = Arc::new(ids);
         memory.listing = Some((state, Arc::clone(&ids)));
         ids
@@ -179,16 +196,32 @@ impl ReferenceStore {
     /// is fetched again.
     pub fn read(&self, id: Digest) -> Option<ReferenceFile> {
         match self.load(id) {
-            Ok(Ok(file)) => return Some(file),
+            Ok(Ok(file)) => {
+                self.note_if_mended(id);
+                return Some(file);
+            }
             Ok(Err(Unusable::Damaged)) => {
                 tracing::warn!("deleting a damaged reference; another member may still have it");
                 let _ = self.remove(&[id]);
             }
             Ok(Err(Unusable::Newer)) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(cause) => tracing::warn!(%cause, "cannot read a reference"),
+            Err(cause) => {
+                let mut memory = self.memory.lock();
+                if memory.unreadable.insert(id) {
+                    memory.losses += 1;
+                    tracing::warn!(%cause, file = %self.path(id).display(), "cannot read a reference");
+                }
+            }
         }
         None
+    }
+
+    fn note_if_mended(&self, id: Digest) {
+        let mut memory = self.memory.lock();
+        if memory.unreadable.contains(&id) {
+            memory.add(id);
+        }
     }
 
     fn load(&self, id: Digest) -> io::Result<Result<ReferenceFile, Unusable>> {
@@ -238,7 +271,10 @@ impl ReferenceStore {
             return Ok(false);
         }
         match self.load(id) {
-            Ok(Ok(_)) => return Ok(true),
+            Ok(Ok(_)) => {
+                self.note_if_mended(id);
+                return Ok(true);
+            }
             Ok(Err(Unusable::Newer)) => return Err(ReferenceError::Newer),
             Ok(Err(Unusable::Damaged)) | Err(_) => self.check_room()?,
         }
@@ -247,14 +283,7 @@ impl ReferenceStore {
                 draft::write(&self.path(id), PRIVATE_MODE, file.bytes(), Existing::Replace)
             })
             .map_err(|error| ReferenceError::Unwritable { cause: error.to_string() })?;
-        let mut memory = self.memory.lock();
-        memory.newer.remove(&id);
-        memory.unindexed.insert(id);
-        memory.revision += 1;
-        if memory.recent.len() == RECENT_MAX {
-            memory.recent.pop_front();
-        }
-        memory.recent.push_back(id);
+        self.memory.lock().add(id);
         Ok(true)
     }
 
@@ -293,8 +322,9 @@ impl ReferenceStore {
             return Ok(());
         }
         let mut kept = self.list()?;
-        let newer = self.memory.lock().newer.clone();
-        kept.retain(|id| !newer.contains(id));
+        let memory = self.memory.lock();
+        kept.retain(|id| !memory.newer.contains(id) && !memory.unreadable.contains(id));
+        drop(memory);
         self.index.retain(kept)?;
         draft::sync_dir(&self.dir)
     }
@@ -302,6 +332,9 @@ impl ReferenceStore {
     /// Calls `visit` with the index entry of each reference. Mends the index if it lacks an entry,
     /// or has one that is of no use.
     pub fn scan(&self, visit: &mut dyn FnMut(Digest, &IndexEntry)) {
+        let unreadable = self.memory.lock().unreadable.clone();
+        // The cause may have passed.
+        unreadable.into_iter().for_each(|id| drop(self.read(id)));
         let mut waiting = Arc::unwrap_or_clone(self.ids());
         let read = self.index.read(&mut waiting, |id, entry| {
             visit(id, entry);
@@ -434,6 +467,21 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, store.path(pipe), Mode::RUSR).unwrap();
         assert!(store.read(huge).is_none() && store.read(pipe).is_none());
         assert_eq!(*store.ids(), [intact].into());
+    }
+
+    #[test]
+    fn unreadable_file_counts_as_missing_until_it_can_be_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, ids @ [blocked, second, third]) = filled(dir.path());
+        let intact = fs::read(store.path(blocked)).unwrap();
+        fs::remove_file(store.path(blocked)).unwrap();
+        fs::create_dir(store.path(blocked)).unwrap();
+        assert!(store.read(blocked).is_none());
+        assert_eq!((store.losses(), scanned(&store)), (1, vec![second, third]));
+        assert_eq!(*store.ids(), [second, third].into());
+        fs::remove_dir(store.path(blocked)).unwrap();
+        fs::write(store.path(blocked), intact).unwrap();
+        assert_eq!(scanned(&store), ids);
     }
 
     #[test]

@@ -111,7 +111,10 @@ pub(super) fn warning(shortfall: &Shortfall) -> Warning {
     match shortfall {
         Shortfall::Nowhere(cause) => Warning::new(
             "no_reference",
-            format!("the node keeps no reference of the image, because {cause}. {ADVICE} needs it"),
+            format!(
+                "no member has stored a reference of the image. This node has not, because {cause}. \
+                 {ADVICE} needs it"
+            ),
         ),
         Shortfall::Minority => Warning::new(
             "reference_not_replicated",

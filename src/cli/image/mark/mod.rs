@@ -402,6 +402,7 @@ impl Marker<'_> {
             return Err(error.context(errors.join("\n  ")));
         }
         ensure!(errors.is_empty(), "{}", errors.join("\n  "));
+        source.renew_reference(&outcomes)?;
         Ok(Processed::Done(()))
     }
 
@@ -616,6 +617,19 @@ impl Marker<'_> {
 }
 
 impl Source<'_> {
+    /// Sends the image if all its copies were kept, and the node lacks its reference.
+    fn renew_reference(&self, outcomes: &[CopyOutcome]) -> Result<()> {
+        let is_kept = |outcome: &CopyOutcome| matches!(outcome, CopyOutcome::Kept(_));
+        let id = outcomes.first().and_then(|outcome| outcome.record()?.reference_id());
+        if let Some(id) = id
+            && outcomes.iter().all(is_kept)
+            && !self.session.missing_references(&[id], true, Consistency::Stale)?.value.is_empty()
+        {
+            self.session.add_reference(&self.bytes, Consistency::Stale)?;
+        }
+        Ok(())
+    }
+
     /// Returns true if `record` is that of a copy of this image, whatever has happened to its
     /// metadata since.
     fn is_original_of(&self, record: &Record) -> bool {

@@ -50,7 +50,7 @@ pub struct RestoreArgs {
     /// You do not need this flag if this cluster has the same secret.
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Restore as much as possible, even if the secret or a key is lost
+    /// Restore as much as possible, even if the secret or a key is lost, or references are damaged
     ///
     /// This also continues if two records in the backup describe the same marked copy; only the
     /// first is restored. If anything is left out, the exit code is 1, even with this flag.

@@ -47,6 +47,8 @@ pub enum BackupError {
     Stripped { id: RecordId },
     #[error("it lacks the watermark key {key}, which is needed to trace record {id}")]
     MissingKey { key: KeyId, id: RecordId },
+    #[error("its records are intact, but its references are truncated or damaged")]
+    DamagedReferences,
     #[error("lines {} and {} have the same id, watermark or watermarked file", .0[0], .0[1])]
     Duplicate([u32; 2]),
 }
@@ -57,7 +59,7 @@ pub struct BackupSummary {
     /// The file's first line, which was checked against the records.
     pub header: BackupHeader,
     /// A problem that prevents a full restore, although the file may match its ledger: the first
-    /// [`BackupError::Duplicate`] or [`BackupError::MissingKey`].
+    /// [`BackupError::Duplicate`] or [`BackupError::MissingKey`], or else damage among the references.
     pub defect: Option<BackupError>,
     /// Which images have a reference in the file.
     pub references: ReferenceCounts,
@@ -146,12 +148,17 @@ pub fn read_entries<E: From<BackupError>>(
     let mut references = ReferenceCounts::default();
     if header.references {
         lines.restart_checksum();
-        while let Some(line) = lines.reference()? {
+        while lines.advance_to_reference()? {
+            let Some(line) = ReferenceLine::parse(&lines.line) else { continue };
             references.present += 1;
             missing.remove(&line.id);
             visit(&header, Entry::Reference(line))?;
         }
-        references.elsewhere = lines.reference_trailer(references.present)?;
+        // The references are most of the file, so their damage must not cost the records.
+        match lines.reference_trailer(references.present) {
+            Some(elsewhere) => references.elsewhere = elsewhere,
+            None => _ = defect.get_or_insert(BackupError::DamagedReferences),
+        }
     }
     references.missing = missing.len() as u64;
     lines.end()?;
@@ -255,22 +262,17 @@ impl Lines<'_> {
         self.crc.reset();
     }
 
-    /// Returns the next reference, or `None` at any other line.
-    fn reference(&mut self) -> Result<Option<ReferenceLine<'_>>, BackupError> {
+    /// Returns false at the trailer of the references, and at the end of the file.
+    fn advance_to_reference(&mut self) -> Result<bool, BackupError> {
         self.advance_within(references::LINE_BYTES_MAX)?;
-        Ok(ReferenceLine::parse(&self.line))
+        Ok(!self.line.is_empty() && !self.line.starts_with(br#"{"references":"#))
     }
 
-    /// Checks the line after `count` references. Returns [`ReferenceCounts::elsewhere`].
-    fn reference_trailer(&mut self, count: u64) -> Result<u64, BackupError> {
-        if !self.line.ends_with(b"\n") && !self.line.starts_with(br#"{"references":"#) {
-            return Err(BackupError::Truncated);
-        }
-        let trailer: ReferenceTrailer = self.parse_trailer()?;
-        if (trailer.references, trailer.crc32) != (count, self.crc.clone().finalize()) {
-            return Err(BackupError::Corrupt);
-        }
-        Ok(trailer.elsewhere)
+    /// Returns [`ReferenceCounts::elsewhere`], if the trailer fits the `count` references before it.
+    fn reference_trailer(&mut self, count: u64) -> Option<u64> {
+        let trailer: ReferenceTrailer = self.parse_trailer().ok()?;
+        let expected = (count, self.crc.clone().finalize());
+        ((trailer.references, trailer.crc32) == expected).then_some(trailer.elsewhere)
     }
 
     fn end(mut self) -> Result<(), BackupError> {

@@ -1,5 +1,6 @@
 //! Tests that honest backups verify, and that forged ones do not.
 
+use std::assert_matches;
 use std::io::{BufReader, Read as _, repeat};
 use std::sync::Arc;
 
@@ -221,7 +222,7 @@ fn references_of(file: impl AsRef<[u8]>) -> Result<(Vec<Vec<u8>>, ReferenceCount
         }
         Ok(())
     })?;
-    Ok((files, summary.references))
+    summary.defect.map_or(Ok((files, summary.references)), Err)
 }
 
 #[test]
@@ -237,10 +238,10 @@ fn references_are_counted_and_any_change_or_cut_is_detected() {
     for at in first..file.rfind(r#"{"references":"#).unwrap() {
         let mut changed = file.clone().into_bytes();
         changed[at] ^= 1;
-        assert!(references_of(changed).is_err(), "changed at {at}");
+        assert_matches!(references_of(changed), Err(BackupError::DamagedReferences), "at {at}");
     }
     for end in first..file.len() - 1 {
-        assert!(matches!(references_of(&file[..end]), Err(BackupError::Truncated)), "cut at {end}");
+        assert_matches!(references_of(&file[..end]), Err(BackupError::DamagedReferences), "{end}");
     }
     assert!(references_of(file[..first].replace(r#","references":true"#, "")).is_err());
 }

@@ -5,19 +5,22 @@
   member    A new member of three gets all references on loopback, beside `cp -r` and `sync` of their directory.
   mark      The first copy of each large photo on a simulated hotspot, beside a release whose nodes share no references.
 
-Prints a Markdown table of medians. Needs jpegtran, and what `network.py` needs.
+Prints a Markdown table of medians. Needs what `network.py` needs.
 """
 
 import argparse
 import contextlib
 import functools
+import itertools
+import json
 import os
 import pathlib
-import shutil
+import random
 import statistics
 import subprocess
 import tempfile
 import time
+import zlib
 from collections.abc import Callable, Iterator
 
 import nodes
@@ -26,7 +29,8 @@ from network import Host, Link, Network, enter_private_network, prepare_for_host
 HOTSPOT = Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000)
 REPEATS = 5
 TIMEOUT_S = 300
-BLOCK_PIXELS = 16
+# From src/server/references/file.rs and checksum.rs.
+REFERENCE_VERSION, CHECKSUM_BYTES = 1, 4
 
 # What was measured, its time, what it is compared with, and the time of that.
 Row = tuple[str, list[float], str, list[float]]
@@ -59,16 +63,24 @@ def has_references(node: nodes.Node, count: int) -> bool:
 
 
 def make_backup(binary: str, photos: list[Path], count: int, backup: Path) -> None:
-    """Marks `count` different crops of the photos."""
+    """Marks the photos, and repeats their records and references under other ids, up to `count`."""
     with nodes.running(binary) as cluster:
-        originals = cluster.directory / "originals"
-        originals.mkdir()
-        for number in range(count):
-            variant, photo = divmod(number, len(photos))
-            crop = "+{}+{}".format(*(BLOCK_PIXELS * blocks for blocks in divmod(variant, 10)))
-            subprocess.run(["jpegtran", "-crop", crop, "-outfile", originals / f"{number}.jpg", photos[photo]], check=True)
-        run_on(cluster.nodes[0], binary, "mark", originals, "--for=archive", f"--out={cluster.directory}/copies/")
-        run_on(cluster.nodes[0], binary, "backup", "create", "--out", backup)
+        node = cluster.nodes[0]
+        run_on(node, binary, "mark", *photos, "--for=archive", f"--out={cluster.directory}/copies/")
+        headers = node.admin_headers() | {"X-Backup-References": "false"}
+        records = map(json.loads, nodes.fetch(f"{node.url}/admin/backup", headers=headers)[1].splitlines()[1:-1])
+        directory, rng = Path(node.data_dir, "references"), random.Random(1)
+        for record in itertools.islice(itertools.cycle(records), count - len(photos)):
+            name = rng.randbytes(32).hex()
+            content = (directory / record["mark"]["pixel_digest"]).read_bytes()[CHECKSUM_BYTES:]
+            checksum = zlib.crc32(bytes.fromhex(name) + content, REFERENCE_VERSION)
+            (directory / name).write_bytes(checksum.to_bytes(CHECKSUM_BYTES, "little") + content)
+            mark = record["mark"] | {"id": name[:16], "pixel_digest": name}
+            clone = record | {"id": name[:32], "cover_sha256": name[::-1], "stego_sha256": name, "mark": mark}
+            status, body = nodes.fetch(f"{node.url}/admin/backup/restore", json.dumps(clone).encode(), headers)
+            if status != 200:
+                raise SystemExit(f"cannot add a record: {status} {body[:300]!r}")
+        run_on(node, binary, "backup", "create", "--out", backup)
 
 
 def backups(binary: str, backup: Path) -> Iterator[Row]:
@@ -93,19 +105,18 @@ def new_members(binary: str, backup: Path, count: int) -> Iterator[Row]:
         first, _, last = cluster.nodes
         run_on(first, binary, "backup", "restore", backup)
         secret = Path(last.data_dir, "cluster.secret").read_bytes()
-        for _ in range(REPEATS):
+        for repeat in range(REPEATS):
             wait_until(lambda: all(has_references(node, count) for node in cluster.nodes))
             # A trace completes the index, after which the node is idle.
             for node in cluster.nodes:
                 nodes.post_form(node, "trace", {"file": (Path(__file__).parents[3] / "assets/dandelions.jpg").read_bytes()})
             last.stop()
-            shutil.rmtree(last.data_dir)
+            # Soon after a deletion, ext4 takes much longer to create a file.
+            os.rename(last.data_dir, cluster.directory / f"old-{repeat}")
             os.mkdir(last.data_dir, 0o700)
             Path(last.data_dir, "cluster.secret").write_bytes(secret)
-            copy = cluster.directory / "copy"
+            copy = cluster.directory / f"copy-{repeat}"
             copy_s.append(timed(["sh", "-c", 'cp -r "$0" "$1" && sync', Path(first.data_dir, "references"), copy]))
-            shutil.rmtree(copy)
-            os.sync()
             started = time.monotonic()
             cluster.start(last, binary)
             wait_until(functools.partial(has_references, last, count))

@@ -72,8 +72,8 @@ function proxyError(node, status) {
  *
  * @param {object} options `node`: use this node, which may be on another machine, so send it
  *   nothing private; `adminAction`: what needs the admin token, such as "crash n1", for its prompt;
- *   `isLost`: returns true if the request should stop waiting for its node; all others are passed
- *   to `fetch`.
+ *   `isLost`: returns true if the request should stop waiting for its node; `isLarge`: the
+ *   browser should keep the body on its disk; all others are passed to `fetch`.
  */
 export async function request(path, { node = ownNode(), ...init } = {}) {
   if (init.body instanceof FormData) checkFiles(path, init.body);
@@ -97,7 +97,7 @@ function checkSize(files) {
   throw new ApiError(null, { error, code: "too_large" });
 }
 
-async function requestNode(node, path, { adminAction, isLost = isGone, headers = {}, signal, ...init }) {
+async function requestNode(node, path, { adminAction, isLost = isGone, isLarge = false, headers = {}, signal, ...init }) {
   const admin = adminAction !== undefined;
   const why = admin ? `To ${adminAction}, ${node} requires its admin token.` : "";
   const base = baseUrl(node);
@@ -123,7 +123,7 @@ async function requestNode(node, path, { adminAction, isLost = isGone, headers =
         signal: AbortSignal.any([gone.signal, signal].filter(Boolean)),
       });
       // Read the whole response here, because the connection may still break in the middle of it.
-      response = new Response(await streamed.arrayBuffer(), streamed);
+      response = new Response(await (isLarge ? streamed.blob() : streamed.arrayBuffer()), streamed);
     } catch (error) {
       if (signal?.aborted) throw error;
       const file = await findUnreadable(init.body);

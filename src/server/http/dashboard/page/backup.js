@@ -28,7 +28,7 @@ async function reportOf(response) {
 
 async function save({ signal, progress, show }) {
   progress("Making the backup…");
-  const response = await (await request("/admin/backup?report=true", { adminAction: ACTION, signal })).blob();
+  const response = await (await request("/admin/backup?report=true", { adminAction: ACTION, isLarge: true, signal })).blob();
   const { bytes: size, records, references, head, committed, needed_secret, defect } = await reportOf(response);
   const name = `ledger-${new Date().toLocaleDateString("sv")}.jsonl${defect ? ".incomplete" : ""}`;
   saveBlob(response.slice(0, size, response.type), name);

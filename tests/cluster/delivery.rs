@@ -14,7 +14,7 @@ use stegcluster_fixtures::{has_terminal, known_command};
 use stegcluster_stego::default_cover;
 
 use crate::references::recording_proxy;
-use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
+use crate::support::{BINARY, Cluster, Node, TIMEOUT, command, poll};
 
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const RELEASED_PHOTO: &[u8] = include_bytes!("../releases/0.4.0/original.jpg");
@@ -272,7 +272,7 @@ fn texts(output: &str, pointer: &str) -> Vec<String> {
 }
 
 #[test]
-fn batch_uses_the_own_node_or_else_all_keeps_its_order_and_survives_a_crash() {
+fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     const TOKEN: &str = "a-token-that-all-three-nodes-accept";
     let dir = tempfile::tempdir().unwrap();
     let tokens = dir.path().join("tokens");
@@ -317,12 +317,13 @@ fn batch_uses_the_own_node_or_else_all_keeps_its_order_and_survives_a_crash() {
     let mut child = office.shell(&mark("second")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
     let mut output = lines.next().unwrap();
-    assert_eq!(texts(&output, "/record/node"), ["n1"]);
-    office.cluster.kill(0);
+    let is_marking = |node: &Node| texts(&output, "/record/node") == [node.name.as_str()];
+    let marking = office.cluster.nodes.iter().position(is_marking).unwrap();
+    office.cluster.kill(marking);
     output.extend(lines);
     assert!(child.wait().unwrap().success(), "{output}");
     assert_eq!(texts(&output, "/file"), expected_files("second"));
-    assert_eq!(office.cluster.nodes[1].client.record_ids().unwrap().len(), 12 + 12);
+    assert_eq!(office.cluster.caught_up((marking + 1) % 3).len(), 12 + 12);
 }
 
 #[test]
@@ -457,6 +458,7 @@ fn backup_arrives_unchanged_or_is_refused() {
     let with_secret = |args| format!("cat '{secret}' | $S {args} --cluster-secret-file /dev/stdin");
     office.expect(&with_secret("backup create --out sealed"), 0, "sealed with a secret");
     office.expect(&with_secret("backup verify sealed"), 0, "1 watermark key decrypted");
+    office.expect(&with_secret("backup restore sealed"), 0, "1 reference restored");
 
     for (script, error) in [
         ("$S backup create --out -", "would corrupt it"),

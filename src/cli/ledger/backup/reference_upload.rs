@@ -8,26 +8,26 @@ use stegcluster_cluster::ledger::backup::ReferenceLine;
 use stegcluster_cluster::peer::parts;
 use stegcluster_ops::client::Client;
 
-use super::verify::ReferenceOpener;
+use super::verify::BackupOpener;
 
 /// A page is sent once it has this size. The largest line of a backup still fits in after that.
 const PAGE_BYTES: usize = RESTORE_REFERENCES_BYTES_MAX - REFERENCE_BYTES_MAX * 5 / 4;
 
 /// The unsent references, and what the node has said about the others.
 pub struct ReferenceUpload {
-    opener: ReferenceOpener,
+    opener: BackupOpener,
     page: Vec<u8>,
     total: RestoreReferencesResponse,
 }
 
 impl ReferenceUpload {
-    pub fn new(opener: ReferenceOpener) -> Self {
+    pub fn new(opener: BackupOpener) -> Self {
         Self { opener, page: Vec::new(), total: RestoreReferencesResponse::default() }
     }
 
     /// Adds a reference to the page, and sends the page if it is full.
     pub fn push(&mut self, client: &Client, line: &ReferenceLine<'_>) -> Result<()> {
-        let Some(data) = self.opener.open(line) else {
+        let Some(data) = self.opener.reference(line) else {
             self.total.invalid += 1;
             return Ok(());
         };
@@ -43,7 +43,7 @@ impl ReferenceUpload {
         if self.page.is_empty() {
             return Ok(());
         }
-        let are_sealed = matches!(self.opener, ReferenceOpener::Sealed);
+        let are_sealed = matches!(self.opener, BackupOpener::Sealed);
         let response = client.restore_references(&self.page, are_sealed)?;
         self.page.clear();
         self.total.stored += response.stored;

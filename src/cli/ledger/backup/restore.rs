@@ -16,8 +16,8 @@ use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, Ent
 use stegcluster_ops::client::Client;
 
 use super::reference_upload::ReferenceUpload;
-use super::verify::ReferenceOpener;
-use super::{tell_single_node, verify};
+use super::tell_single_node;
+use super::verify::BackupOpener;
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -96,10 +96,13 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let client = connect(cluster.private_admin_servers()?, ATTEMPT_TIMEOUT);
     require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
-    require(restore_keys(&client, &header, args))?;
-    // With --partial, the error of a wrong secret was just printed.
-    let opener = ReferenceOpener::new(&header, &args.file, args.secret_file.as_deref());
-    let mut reference_upload = ReferenceUpload::new(opener.unwrap_or(ReferenceOpener::Sealed));
+    // With --partial, a wrong secret leaves the references to the cluster.
+    let mut opener = BackupOpener::Sealed;
+    require(BackupOpener::new(&header, &args.file, args.secret_file.as_deref()).and_then(|new| {
+        opener = new;
+        restore_keys(&client, &header, &opener)
+    }))?;
+    let mut reference_upload = ReferenceUpload::new(opener);
 
     let head = header.state.head;
     // indicatif hides the bar if standard error is not a terminal.
@@ -154,9 +157,9 @@ fn open_seekable(path: &Path) -> io::Result<File> {
 }
 
 /// Sends the keys. If their secret is not at hand, leaves them sealed for the cluster to decrypt.
-fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> Result<()> {
+fn restore_keys(client: &Client, header: &BackupHeader, opener: &BackupOpener) -> Result<()> {
     let mut request = WatermarkKeysRequest::default();
-    match verify::open_keys(header, &args.file, args.secret_file.as_deref())? {
+    match opener.keys(header)? {
         Some(keys) => request.plain = keys.into_iter().map(String::from).collect(),
         None => {
             request.sealed = header.watermark_keys.clone();

@@ -93,7 +93,8 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let mut reader = BufReader::new(files::open(path)?);
     let hash = args.head.as_ref().map(|head| head.hash);
     let mut later = (hash == Some(Digest::default())).then(LaterRecords::default);
-    let mut checker = None;
+    let open = |header: &BackupHeader| BackupOpener::new(header, path, args.secret_file.as_deref());
+    let mut opener = None;
     let mut visit = |header: &BackupHeader, entry: Entry<'_>| {
         match (entry, &mut later) {
             (Entry::Record(record, _), Some(later)) => later.add(*record),
@@ -101,11 +102,8 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
                 later = (hash == Some(head.hash)).then(LaterRecords::default);
             }
             (Entry::Reference(line), _) => {
-                if checker.is_none() {
-                    checker =
-                        Some(ReferenceOpener::new(header, path, args.secret_file.as_deref())?);
-                }
-                checker.as_ref().map(|checker| checker.check(&line)).transpose()?;
+                let known = opener.take().map_or_else(|| open(header), Ok)?;
+                opener.insert(known).check(&line)?;
             }
         }
         anyhow::Ok(())
@@ -117,7 +115,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let mut lines =
         vec![format!("{}, unchanged; {}", counted(records, "record"), describe_head(&header))];
     lines.extend(describe_references(references));
-    let keys = open_keys(&header, path, args.secret_file.as_deref())?;
+    let keys = opener.map_or_else(|| open(&header), Ok)?.keys(&header)?;
     let key_count = counted(header.key_ids.len(), "watermark key");
     lines.push(match (header.needed_secret(), &keys) {
         (None, _) => format!("a restore needs only this file, which has {key_count}"),
@@ -231,8 +229,8 @@ pub fn describe_references(counts: ReferenceCounts) -> Option<String> {
     }
 }
 
-/// Reads the references of one backup, as far as their secret is at hand.
-pub enum ReferenceOpener {
+/// Reads the keys and the references of one backup, as far as their secret is at hand.
+pub enum BackupOpener {
     /// They are not encrypted.
     Plain,
     WithSecret(ClusterSecret),
@@ -240,17 +238,30 @@ pub enum ReferenceOpener {
     Sealed,
 }
 
-impl ReferenceOpener {
-    /// The arguments are those of [`open_keys`].
+impl BackupOpener {
+    /// Reads the secret of the `backup` with this `header`. Its file may be a pipe, so call this once.
     pub fn new(header: &BackupHeader, backup: &Path, secret_file: Option<&Path>) -> Result<Self> {
-        if header.needed_secret().is_none() {
-            return Ok(Self::Plain);
-        }
-        Ok(read_secret(header, backup, secret_file)?.map_or(Self::Sealed, Self::WithSecret))
+        let Some(fingerprint) = header.needed_secret() else { return Ok(Self::Plain) };
+        let beside = secret_beside(backup, fingerprint);
+        let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(Self::Sealed) };
+        ClusterSecret::read_matching(file, fingerprint)
+            .map(Self::WithSecret)
+            .context("the watermark keys need the secret that the backup was made with")
+    }
+
+    /// Returns the watermark keys in `header`, or `None` if they stay sealed.
+    pub fn keys(&self, header: &BackupHeader) -> Result<Option<Vec<WatermarkKey>>> {
+        let secret = match self {
+            Self::Plain => &ClusterSecret::public(),
+            Self::WithSecret(secret) => secret,
+            Self::Sealed => return Ok(None),
+        };
+        let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, secret);
+        keys.map(Some).context("the backup's watermark keys were changed: they do not decrypt")
     }
 
     /// Returns the reference's file, or its sealed form. Returns `None` if the line was changed.
-    pub fn open(&self, line: &ReferenceLine<'_>) -> Option<Vec<u8>> {
+    pub fn reference(&self, line: &ReferenceLine<'_>) -> Option<Vec<u8>> {
         match self {
             Self::Plain | Self::Sealed => line.decode(),
             Self::WithSecret(secret) => open_reference(line.id, &line.decode()?, secret),
@@ -261,36 +272,13 @@ impl ReferenceOpener {
         let is_intact = |bytes: Vec<u8>| {
             matches!(self, Self::Sealed) || ReferenceFile::parse(line.id, bytes.into()).is_ok()
         };
-        ensure!(self.open(line).is_some_and(is_intact), "the reference {} was changed", line.id);
+        ensure!(
+            self.reference(line).is_some_and(is_intact),
+            "the reference {} was changed",
+            line.id
+        );
         Ok(())
     }
-}
-
-/// Returns the watermark keys of the `backup` with this `header`, or `None` if they need a secret
-/// and there is no file with one.
-pub fn open_keys(
-    header: &BackupHeader,
-    backup: &Path,
-    secret_file: Option<&Path>,
-) -> Result<Option<Vec<WatermarkKey>>> {
-    let Some(secret) = read_secret(header, backup, secret_file)? else { return Ok(None) };
-    let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, &secret);
-    keys.map(Some).context("the backup's watermark keys were changed: they do not decrypt")
-}
-
-/// Returns the secret that has sealed the keys, or `None` if there is no file with it.
-fn read_secret(
-    header: &BackupHeader,
-    backup: &Path,
-    secret_file: Option<&Path>,
-) -> Result<Option<ClusterSecret>> {
-    let Some(fingerprint) = header.needed_secret() else {
-        return Ok(Some(ClusterSecret::public()));
-    };
-    let beside = secret_beside(backup, fingerprint);
-    let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(None) };
-    let secret = ClusterSecret::read_matching(file, fingerprint);
-    secret.map(Some).context("the watermark keys need the secret that the backup was made with")
 }
 
 /// Returns the file of the backup's own secret, if it has one. Up to version 0.7.0, `backup create`

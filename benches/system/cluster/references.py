@@ -27,6 +27,7 @@ import nodes
 from network import Host, Link, Network, enter_private_network, prepare_for_hosts
 
 HOTSPOT = Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000)
+PHASES = ["backup", "member", "mark"]
 REPEATS = 5
 TIMEOUT_S = 300
 # From src/server/references/file.rs and checksum.rs.
@@ -35,6 +36,7 @@ REFERENCE_VERSION, CHECKSUM_BYTES = 1, 4
 # What was measured, its time, what it is compared with, and the time of that.
 Row = tuple[str, list[float], str, list[float]]
 Path = pathlib.Path
+FOREIGN_PHOTO = Path(__file__).parents[3] / "assets/dandelions.jpg"
 
 
 def timed(command: list[str | Path], environment: dict[str, str] | None = None) -> float:
@@ -109,7 +111,7 @@ def new_members(binary: str, backup: Path, count: int) -> Iterator[Row]:
             wait_until(lambda: all(has_references(node, count) for node in cluster.nodes))
             # A trace completes the index, after which the node is idle.
             for node in cluster.nodes:
-                nodes.post_form(node, "trace", {"file": (Path(__file__).parents[3] / "assets/dandelions.jpg").read_bytes()})
+                nodes.post_form(node, "trace", {"file": FOREIGN_PHOTO.read_bytes()})
             last.stop()
             # Soon after a deletion, ext4 takes much longer to create a file.
             os.rename(last.data_dir, cluster.directory / f"old-{repeat}")
@@ -133,7 +135,8 @@ def laptops(number: int, binary: str) -> Iterator[Callable[[Path], float]]:
         peers = ",".join(f"{node.name}={host.address}" for node, host in members)
         for node, host in members:
             node.url = f"http://{host.address}:8081"
-            node.spawn(host.command([binary, "serve", f"--id={node.name}", f"--peers={peers}", f"--data-dir={node.data_dir}"]))
+            flags = [f"--id={node.name}", f"--peers={peers}", f"--data-dir={node.data_dir}"]
+            node.spawn(host.command([binary, "serve", *flags]))
         cluster.wait_healthy()
         network.make_slow()
         node, host = members[0]
@@ -161,7 +164,7 @@ def main() -> None:
     parser.add_argument("--backup", type=Path, help="keeps the backup of the marked photos here, or uses it again")
     parser.add_argument("--large", type=Path, help="a directory with JPEGs of 12 megapixels, for the phase mark")
     parser.add_argument("--earlier", type=os.path.abspath, help="the binary of 0.8.0, for the phase mark")
-    parser.add_argument("--phases", nargs="*", choices=["backup", "member", "mark"], default=["backup", "member", "mark"])
+    parser.add_argument("--phases", nargs="*", choices=PHASES, default=PHASES)
     args = parser.parse_args()
     if "mark" in args.phases and not (args.large and args.earlier):
         parser.error("the phase mark needs --large and --earlier")

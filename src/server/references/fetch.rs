@@ -29,12 +29,12 @@ const SPREAD_TIME: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// New records are collected for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A peer whose status has failed gets this long for an answer.
+/// A peer whose status has failed gets this long for a response.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 /// The delay after a transfer without any result doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The references that this node lacks, and what the peers have answered about them.
+/// The references that this node lacks, and what the peers have reported about them.
 #[derive(Clone, Default)]
 pub struct Survey {
     missing: Ids,
@@ -160,7 +160,7 @@ impl References {
         Ok(survey)
     }
 
-    /// Updates the offers of `peers`. One that does not answer has none afterwards.
+    /// Updates the offers of `peers`. One that does not respond has none afterwards.
     async fn ask(&self, peers: Vec<Peer>, survey: &mut Survey) {
         let Survey { missing, offers } = survey;
         if missing.is_empty() {
@@ -174,8 +174,8 @@ impl References {
                 Some((peer.id, offer))
             }
         };
-        let answers = join_all(peers.into_iter().map(ask).collect_vec()).await;
-        offers.extend(answers.into_iter().flatten());
+        let responses = join_all(peers.into_iter().map(ask).collect_vec()).await;
+        offers.extend(responses.into_iter().flatten());
     }
 
     /// Returns the result of a `request`, unless it fails or `peer` no longer responds. The kernel of a
@@ -199,7 +199,7 @@ impl References {
         let Some(store) = self.store() else { return Ok(Fetched::NothingToAsk) };
         let mut wanted = survey.fetchable();
         wanted.retain(|id| !store.is_newer(*id));
-        if wanted.is_empty() || self.check_room().await.is_err() {
+        if wanted.is_empty() || self.check_free_space().await.is_err() {
             return Ok(Fetched::NothingToAsk);
         }
         let _fetching = self.state.fetching.lock().await;
@@ -297,8 +297,8 @@ async fn updated_offer(
     offer.announced = peer.revision;
     loop {
         let question = offer.question(missing);
-        let answer = peer.ask(&question).await?;
-        offer.record(question, answer);
+        let response = peer.ask(&question).await?;
+        offer.record(question, response);
         if offer.covers(missing) {
             return Ok(offer);
         }

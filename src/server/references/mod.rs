@@ -61,7 +61,7 @@ pub struct References {
 struct SharedState {
     /// Held while the disk is read.
     missing: Mutex<MissingReferences>,
-    /// What the peers have last answered in the background. Every other survey begins with this.
+    /// What the peers have last reported in the background. Every other survey begins with this.
     offers: Mutex<Offers>,
     /// Held while a peer sends references, so that none is fetched twice.
     fetching: tokio::sync::Mutex<()>,
@@ -125,9 +125,9 @@ impl References {
     }
 
     /// Checks that this node could keep another reference.
-    async fn check_room(&self) -> Result<(), ReferenceError> {
+    async fn check_free_space(&self) -> Result<(), ReferenceError> {
         let store = self.store.clone().ok_or(ReferenceError::TurnedOff)?;
-        self.rt.blocking(move || store.check_room()).await
+        self.rt.blocking(move || store.check_free_space()).await
     }
 
     /// Stores `file` durably. Returns false if the ledger does not want it.

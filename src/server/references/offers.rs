@@ -18,13 +18,13 @@ const BATCH_MAX: usize = 128;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Question {
     pub ids: Vec<Digest>,
-    /// The `revision` of the peer's last answer.
+    /// The `revision` of the peer's last response.
     pub since: Option<u64>,
 }
 
 /// What a peer has.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Answer {
+pub struct OfferResponse {
     pub revision: u64,
     /// The number of all its references.
     pub count: usize,
@@ -35,16 +35,16 @@ pub struct Answer {
     pub added: Option<Vec<Digest>>,
 }
 
-/// What one peer has answered.
+/// What one peer has reported.
 #[derive(Debug, Clone, Default)]
 pub struct Offer {
     revision: Option<u64>,
-    /// See [`Answer::count`].
+    /// See [`OfferResponse::count`].
     pub count: usize,
     has: Arc<BTreeMap<Digest, bool>>,
     /// The requests in a row that have brought nothing.
     pub failures: usize,
-    /// The revision in the peer's status when it last answered. That status may lag behind.
+    /// The revision in the peer's status when it last reported. That status may lag behind.
     pub announced: Option<u64>,
 }
 
@@ -56,25 +56,25 @@ impl Offer {
         Question { ids: unknown.take(IDS_MAX).copied().collect(), since: self.revision }
     }
 
-    /// Records the `answer` to `question`.
-    pub fn record(&mut self, question: Question, answer: Answer) {
+    /// Records the `response` to `question`.
+    pub fn record(&mut self, question: Question, response: OfferResponse) {
         let known = Arc::make_mut(&mut self.has);
-        match answer.added {
+        match response.added {
             Some(added) => {
                 for id in added {
                     known.entry(id).and_modify(|has| *has = true);
                 }
             }
-            None if self.revision == Some(answer.revision) => {}
+            None if self.revision == Some(response.revision) => {}
             None => known.clear(),
         }
-        let has = answer.has.into_iter().chain(std::iter::repeat(false));
+        let has = response.has.into_iter().chain(std::iter::repeat(false));
         known.extend(question.ids.into_iter().zip(has));
-        self.revision = Some(answer.revision);
-        self.count = answer.count;
+        self.revision = Some(response.revision);
+        self.count = response.count;
     }
 
-    /// Returns true if the peer has answered for each of the `missing` references.
+    /// Returns true if the peer has reported on each of the `missing` references.
     pub fn covers(&self, missing: &BTreeSet<Digest>) -> bool {
         missing.iter().all(|id| self.has.contains_key(id))
     }
@@ -101,7 +101,7 @@ impl Offer {
     }
 }
 
-/// The offers of the peers whose last question was answered.
+/// The offers of the peers that have responded to the last question.
 pub type Offers = BTreeMap<RaftId, Offer>;
 
 /// Returns those of `ids` that at least one peer has.
@@ -122,7 +122,7 @@ mod tests {
         let mut ask = |revision, added| {
             let question = offer.question(&missing);
             let asked = question.ids.len();
-            offer.record(question, Answer { revision, added, ..Answer::default() });
+            offer.record(question, OfferResponse { revision, added, ..OfferResponse::default() });
             (asked, offer.covers(&missing), offer.has(&first))
         };
         assert_eq!(ask(7, None), (1000, false, false));
@@ -137,7 +137,10 @@ mod tests {
         let ids = [1, 2, 3].map(|byte| Digest([byte; 32]));
         let mut offer = Offer::default();
         let question = offer.question(&ids.into());
-        offer.record(question, Answer { has: vec![true, false, true], ..Answer::default() });
+        offer.record(
+            question,
+            OfferResponse { has: vec![true, false, true], ..OfferResponse::default() },
+        );
         let batch = |failures| Offer { failures, ..offer.clone() }.batch(&ids.into());
         assert_eq!([0, 1, 2].map(batch), [vec![ids[0], ids[2]], vec![ids[2]], vec![ids[0]]]);
     }

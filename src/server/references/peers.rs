@@ -21,7 +21,7 @@ use stegcluster_types::Digest;
 use tokio::sync::Semaphore;
 
 use super::file::ReferenceFile;
-use super::offers::{Answer, Question};
+use super::offers::{OfferResponse, Question};
 use super::{ReferenceError, References, WRITES_MAX};
 
 const ASK: &str = "/references/ask";
@@ -107,7 +107,7 @@ impl Peer {
         self.responds && self.revision.is_some()
     }
 
-    pub(super) async fn ask(&self, question: &Question) -> Result<Answer, PeerError> {
+    pub(super) async fn ask(&self, question: &Question) -> Result<OfferResponse, PeerError> {
         self.link.call(ASK, question, REFERENCE_FETCH_TIMEOUT).await
     }
 
@@ -134,7 +134,7 @@ impl References {
     pub fn mount(&self, routes: &mut Routes) {
         let this = self.clone();
         routes.json(ASK, Access::Members, move |_, question| async move {
-            this.answer(question).await.map_err(Rejection::unavailable)
+            this.respond(question).await.map_err(Rejection::unavailable)
         });
         let this = self.clone();
         routes.json(SEND, Access::Members, move |envelope, ids| async move {
@@ -144,21 +144,21 @@ impl References {
         });
         let this = self.clone();
         routes.raw(STORE, Access::Members, move |_, request| async move {
-            this.check_room().await.map_err(Rejection::unavailable)?;
+            this.check_free_space().await.map_err(Rejection::unavailable)?;
             Ok(parts::receive(request, move |parts| this.store_parts(parts)))
         });
     }
 
-    async fn answer(&self, question: Question) -> Result<Answer, ReferenceError> {
+    async fn respond(&self, question: Question) -> Result<OfferResponse, ReferenceError> {
         let store = self.store.clone().ok_or(ReferenceError::TurnedOff)?;
-        let answer = move || {
-            // A reference that arrives after this line is in the next answer.
+        let response = move || {
+            // A reference that arrives after this line is in the next response.
             let (revision, added) = store.added_since(question.since);
             let held = store.ids();
             let has = question.ids.iter().map(|id| held.contains(id)).collect();
-            Answer { revision, count: held.len(), has, added }
+            OfferResponse { revision, count: held.len(), has, added }
         };
-        Ok(self.rt.blocking(answer).await)
+        Ok(self.rt.blocking(response).await)
     }
 
     /// Sends the references `ids` to `peer`. Returns those that this node could not read.

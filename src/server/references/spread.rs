@@ -39,7 +39,7 @@ impl References {
             return Ok(false);
         }
         if !self.has_keeping_peer() {
-            store.check_room()?;
+            store.check_free_space()?;
         }
         Ok(true)
     }

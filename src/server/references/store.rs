@@ -243,7 +243,7 @@ impl ReferenceStore {
     }
 
     /// Checks that the disk has room for another reference.
-    pub fn check_room(&self) -> Result<(), ReferenceError> {
+    pub fn check_free_space(&self) -> Result<(), ReferenceError> {
         // In an emptied data directory, a reference would keep a new node from starting.
         if !parent_dir(&self.dir).join(IDENTITY_FILE).exists() {
             let cause = "the node's files are missing".to_owned();
@@ -276,7 +276,7 @@ impl ReferenceStore {
                 return Ok(true);
             }
             Ok(Err(Unusable::Newer)) => return Err(ReferenceError::Newer),
-            Ok(Err(Unusable::Damaged)) | Err(_) => self.check_room()?,
+            Ok(Err(Unusable::Damaged)) | Err(_) => self.check_free_space()?,
         }
         draft::create_private_dir(&self.dir)
             .and_then(|()| {

@@ -44,5 +44,6 @@ pub struct RestoreReferencesResponse {
     /// The references that no node could keep.
     pub refused: u64,
     /// Why this node could not keep them, as a clause that begins with "it".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
 }

@@ -248,7 +248,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__bench)
-            opts="-h --config --token-file --ca --local --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --mode --no-retry --cover --secret --secret-bytes --method --passphrase-file --json --report --force --server-list --servers --help"
+            opts="-v -h --config --token-file --ca --local --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --mode --no-retry --cover --secret --secret-bytes --method --passphrase-file --max-failed --verbose --json --report --force --server-list --servers --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -315,6 +315,10 @@ _stegcluster() {
                     return 0
                     ;;
                 --passphrase-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-failed)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -956,7 +960,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__list)
-            opts="-h --limit --all --for --image --since --after --stale --json --servers --config --token-file --ca --help"
+            opts="-v -h --limit --all --verbose --for --image --since --after --stale --json --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1144,7 +1148,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__status)
-            opts="-w -h --servers --config --token-file --ca --watch --interval --json --timeout --help"
+            opts="-w -h --servers --config --token-file --ca --watch --wait --interval --json --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1163,6 +1167,10 @@ _stegcluster() {
                     return 0
                     ;;
                 --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --wait)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -86,6 +86,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l serve
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which may list the nodes, and name their CA and data directory' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l wait -d 'Wait until the cluster is healthy, for at most TIME if you give one' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval -d 'With --watch: the time between two refreshes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l watch -d 'Keep showing the status until Ctrl-C is pressed'
@@ -174,10 +175,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret-bytes -d 'Size of each random secret' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: chosen by the node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the test passphrase in this file, or `-` for standard input' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l max-failed -d 'Fail if this share of the requests, or more, fail or store nothing' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces an earlier report of this command' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Trusted nodes to connect to, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s v -l verbose -d 'Also show all percentiles, the retries, and the traffic'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l force -d 'Let the report overwrite any file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -277,6 +280,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'A file whose first line is your token, and nothing else. You need it if the nodes were started with `serve --tokens` [default: the file in STEGCLUSTER_TOKEN_FILE, else the token in STEGCLUSTER_TOKEN]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'For nodes with HTTPS: the certificate of the CA (certificate authority), or their self-signed certificate. Addresses without a scheme then use https:// [default: the certificate that the config file names, or that the node on this machine uses]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s v -l verbose -d 'Show the whole id, the node and the method of each record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Read from the first node that responds, even without a quorum (more than half of the voting nodes). That node may lack the newest changes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -90,8 +90,7 @@ for id in n1 n2 n3; do
   # Only a node that has bound its ports logs this. So the drill cannot hit other nodes.
   await grep -q 'node started' $id.log || fail "$id did not start"
 done
-await stegcluster status --servers "$n1" || fail "the nodes did not form a cluster"
-run stegcluster status --servers "$n1"
+run stegcluster status --wait 1m --servers "$n1"
 
 step "2/6 Hide a file without a node, embed through the cluster, and mark a copy for each of two recipients"
 cp "$photo" photo.jpg
@@ -107,7 +106,7 @@ run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
 
 step "3/6 Kill the leader"
 run stegcluster kill-leader --wait --servers "$n1,$n2,$n3"
-await stegcluster status --servers "$n1" || fail "the cluster did not recover"
+stegcluster status --wait 1m --servers "$n1" >/dev/null || fail "the cluster did not recover"
 
 step "4/6 Shrink and recompress the photo as a messenger would, and extract the file"
 if has_tools "shrinking and recompressing" djpeg cjpeg; then

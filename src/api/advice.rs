@@ -4,12 +4,14 @@
 //! No step begins a ledger, except for [`Step::Begin`] and [`Step::RestoreBackup`]. A member always
 //! starts without `--init`, which would begin a second ledger if its machine was wiped.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::ClusterStatus;
 use crate::ident::NodeName;
 use crate::shell_word;
 
@@ -154,9 +156,7 @@ pub enum Step {
     Use(PathBuf),
     /// Ask `serve` what this machine can start.
     AskServe,
-    /// Start a node that keeps its ledger, in the place of a trial.
-    StartOwnNode,
-    /// Run a cluster on one machine, which keeps its ledger.
+    /// Run three temporary nodes on one machine.
     LocalTrial,
     /// Start the cluster of this many nodes that `serve --local` keeps in this directory.
     StartLocal(usize, PathBuf),
@@ -201,6 +201,19 @@ pub enum Step {
 }
 
 impl Step {
+    /// Returns how to start the `stopped` members of the cluster with this `status`.
+    pub fn start(status: &ClusterStatus, stopped: &[&NodeName]) -> Self {
+        let names = stopped.iter().copied().cloned().collect();
+        let machines: BTreeSet<&str> = status.nodes.iter().map(|node| node.ip.as_str()).collect();
+        if status.cluster_uuid.is_none() {
+            Self::StartWithList(names)
+        } else if machines.len() == status.nodes.len() {
+            Self::Start(names)
+        } else {
+            Self::StartOnOneMachine(names.iter().map(NodeRef::named).collect())
+        }
+    }
+
     /// Returns the command of [`Self::Use`].
     pub fn use_command(dir: &Path) -> String {
         format!("stegcluster use {}", shell_word(&dir.to_string_lossy()))
@@ -212,7 +225,7 @@ impl Step {
         use Runner::{Container, Systemd, Terminal};
         match (self, runner) {
             (Self::StartWithList(_), Terminal) => {
-                "run `stegcluster serve` there, with its --id and the same --peers".to_owned()
+                "run `serve` on each missing machine, with its --id and the same --peers".to_owned()
             }
             (Self::Start(names) | Self::StartWithList(names), _) => start_elsewhere(names, runner),
             (Self::StartOnOneMachine(nodes), _) => start_on_one_machine(nodes, runner),
@@ -249,17 +262,9 @@ impl Step {
 
             (Self::Begin(node), _) => begin(node, runner),
             (Self::Use(dir), _) => format!("run `{}`", Self::use_command(dir)),
-            (Self::AskServe, Terminal) => {
-                "run `stegcluster serve` without flags, which lists the ways to start a node"
-                    .to_owned()
-            }
+            (Self::AskServe, Terminal) => "run `stegcluster serve`".to_owned(),
             (Self::AskServe, _) => Self::StartHere(NodeRef::default()).describe(runner),
-            (Self::StartOwnNode, _) => "run `stegcluster serve`, or `stegcluster serve --init` if \
-                                        this machine has no ledger yet"
-                .to_owned(),
-            (Self::LocalTrial, _) => {
-                "run `stegcluster serve --local 3 --data-dir ~/cluster`".to_owned()
-            }
+            (Self::LocalTrial, _) => "run `stegcluster serve --local 3`".to_owned(),
             (Self::StartLocal(nodes, dir), _) => {
                 format!(
                     "run `stegcluster serve --local {nodes}{}`",
@@ -270,15 +275,14 @@ impl Step {
             (Self::AddMachines(node), _) => add_machines(node, runner),
             (Self::ListenOnNetwork(node, port), _) => listen_on_network(node, *port, runner),
             (Self::CompareList, _) => format!(
-                "compare the addresses in {} with those that `hostname -I` shows on each machine, \
-                 and check that all lists have the same ports. If you correct a list, restart its node",
+                "compare the addresses in {} with what `hostname -I` shows on each machine",
                 node_list(runner)
             ),
             (Self::CorrectList, _) | (Self::AnnounceAddress(_), Systemd | Container) => {
                 format!("put the real addresses into {}, and restart all nodes", node_list(runner))
             }
             (Self::AnnounceAddress(join), Terminal) => format!(
-                "restart each of the others with `stegcluster serve --join {}`",
+                "restart each of the others with `stegcluster serve --restart --join {}`",
                 shell_word(join)
             ),
             (Self::UseWanTimings, _) => use_wan_timings(runner),
@@ -295,8 +299,8 @@ impl Step {
                 on_a_member(&format!("members remove {name}"), runner)
             }
             (Self::Rejoin, _) => format!(
-                "move the data directory away. A node that you start with --cluster-secret-file \
-                 (or `secret_file:`) then rejoins by itself. For any other node, {}",
+                "move the data directory away. Unless the node has a --cluster-secret-file, also \
+                 {}",
                 invite(Some(ANY_NAME), runner)
             ),
 
@@ -321,15 +325,10 @@ fn node_list(runner: Runner) -> &'static str {
     }
 }
 
-/// `systemctl start` succeeds even if the node then refuses to run.
-fn if_it_stops(node: &NodeRef) -> String {
-    format!("If it stops again, `sudo journalctl -u stegcluster@{}` says why", node.name())
-}
-
 fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
     let (node, place, containers) = match names {
         [only] => (NodeRef::named(only), "on its machine", "its container"),
-        _ => (NodeRef::default(), "on each of their machines", "their containers"),
+        _ => (NodeRef::default(), "on the machine of each node", "their containers"),
     };
     match runner {
         Runner::Terminal => format!("run `stegcluster serve` {place}"),
@@ -339,7 +338,7 @@ fn start_elsewhere(names: &[NodeName], runner: Runner) -> String {
                 [] | [_] => format!("{} there", node.systemctl("start")),
                 _ => names.iter().map(start).collect::<Vec<_>>().join(", and "),
             };
-            format!("run {commands}. {}", if_it_stops(&node))
+            format!("run {commands}")
         }
         Runner::Container => format!("start {containers}"),
     }
@@ -364,10 +363,11 @@ fn start_on_one_machine(nodes: &[NodeRef], runner: Runner) -> String {
             format!("run `stegcluster serve --id {}{}`", only.name(), only.dir_flag())
         }
         (Runner::Terminal, _) => {
-            format!("run `stegcluster serve --id NAME` for each of {}", names.join(", "))
-        }
-        (Runner::Systemd, [only]) => {
-            format!("run {}. {}", only.systemctl("start"), if_it_stops(only))
+            let command = |node: &NodeRef| {
+                format!("`stegcluster serve --id {}{}`", node.name(), node.dir_flag())
+            };
+            let commands: Vec<String> = nodes.iter().map(command).collect();
+            format!("run {}, each in a terminal of its own", commands.join(" and "))
         }
         (Runner::Systemd, _) => {
             format!("run `sudo systemctl start stegcluster@{}`", names.join(" stegcluster@"))
@@ -378,18 +378,22 @@ fn start_on_one_machine(nodes: &[NodeRef], runner: Runner) -> String {
 
 fn begin(node: &NodeRef, runner: Runner) -> String {
     match runner {
-        Runner::Terminal => "run one of these:\n  \
-             stegcluster serve --local 3   # a trial with three nodes, which marks no copies\n  \
-             stegcluster serve --init      # a single node with a new ledger\n  \
-             stegcluster serve --id n1 --peers n1=HOST,n2=HOST,n3=HOST   # on each machine, with its own --id"
-            .to_owned(),
+        Runner::Terminal => format!(
+            "add --init for a single node, --id and --peers for a new cluster, or the flags that \
+             `members invite` prints. To try three temporary nodes, {}",
+            Step::LocalTrial.describe(runner)
+        ),
         Runner::Systemd => format!(
-            "add the list `nodes:` to {PACKAGE_CONFIG}. For a single node, {} instead. Then start the \
-             service again",
+            "a former member needs the line that `members invite` prints. A new cluster needs the \
+             list `nodes:` in {PACKAGE_CONFIG}. For a single node, {}",
             init(node, runner)
         ),
         Runner::Container => {
-            format!("give `serve` the list --peers. For a single node, {} instead", init(node, runner))
+            format!(
+                "a former member needs the flags that `members invite` prints. A new cluster \
+                 needs the list --peers. For a single node, {}",
+                init(node, runner)
+            )
         }
     }
 }
@@ -431,8 +435,8 @@ fn add_machines(node: &NodeRef, runner: Runner) -> String {
 fn listen_on_network(node: &NodeRef, port: u16, runner: Runner) -> String {
     match runner {
         Runner::Terminal => format!(
-            "restart it with `stegcluster serve{} --listen 0.0.0.0:{port}`, which keeps its ledger; \
-             if it had another --listen, add --allow-less-protection",
+            "restart it with `stegcluster serve --restart{} --listen 0.0.0.0:{port}`. If it had \
+             another --listen, add --allow-less-protection",
             node.dir_flag()
         ),
         Runner::Systemd => format!(

@@ -110,6 +110,9 @@ pub struct ClusterStatus {
     /// since. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<NodeName>,
+    /// How the responding node judges the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
 }
 
 /// A warning that may explain why a node does not work with all others.
@@ -439,6 +442,33 @@ pub enum DenialReason {
     NoResponse,
 }
 
+/// The overall health of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    /// The cluster reports itself healthy, and every node that responded has a quorum.
+    Healthy,
+    /// Writes commit, but the cluster is not fully healthy.
+    Degraded,
+    /// There is no leader that commits writes.
+    NoQuorum,
+    /// A term has two leaders, or the nodes' cluster ids or ledgers differ.
+    Conflict,
+    /// No node has sent a usable status.
+    Unreachable,
+}
+
+/// The verdict in the words of the dashboard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Verdict {
+    /// What `stegcluster status` says if no other node contradicts this one.
+    pub health: Health,
+    /// A short sentence, such as "n1 leads."
+    pub title: String,
+    /// A sentence about what the cluster can do.
+    pub outlook: String,
+}
+
 impl ClusterStatus {
     /// Returns the responding node's entry.
     pub fn own(&self) -> Option<&NodeStatus> {
@@ -517,7 +547,7 @@ impl std::fmt::Display for QuorumCount {
         }
         write!(f, "and {needed} {are} needed")?;
         if !has_cluster {
-            write!(f, "; a new cluster first needs all {nodes}")?;
+            write!(f, " (all {nodes} for a new cluster)")?;
         }
         Ok(())
     }
@@ -554,12 +584,9 @@ pub fn secret_replacement(nodes: &[NodeStatus]) -> Option<String> {
         let describe =
             |(secret, nodes): (&str, Vec<&str>)| format!("{secret} on {}", nodes.join(", "));
         format!(
-            "the old secret still works (new secret: {}); those are fingerprints, not the \
-             secrets. Below, FILE is the file with the old secret. First keep a copy of FILE, \
-             if your old backups need it. Copy the new secret to FILE.new on every node, and \
-             wait until all nodes have the same fingerprint. Then, on each node, rename FILE.new \
-             to FILE",
-            groups.into_iter().map(describe).collect::<Vec<_>>().join("; ")
+            "the old secret still works (new fingerprints: {}); once all nodes have the same new \
+             one, rename FILE.new to FILE on each, as \"Revoke a node\" in SECURITY.md shows",
+            groups.into_iter().map(describe).collect::<Vec<_>>().join(" and ")
         )
     })
 }
@@ -616,7 +643,7 @@ mod tests {
         assert_eq!(count(5, 7, &[0, 1, 5, 6]), "2 of 5 nodes respond, and 3 are needed");
         assert_eq!(
             count(0, 3, &[0]),
-            "1 of 3 nodes responds, and 2 are needed; a new cluster first needs all 3"
+            "1 of 3 nodes responds, and 2 are needed (all 3 for a new cluster)"
         );
         assert_eq!(
             count(0, 3, &[0, 1]),

@@ -25,6 +25,7 @@ pub mod recipients;
 pub mod record;
 pub mod trace;
 pub mod traffic;
+pub mod verdict;
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::advice::{NodeRef, Runner, Step};
+use crate::advice::{NodeRef, Step};
 use crate::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, majority};
 use crate::ident::{NodeName, counted};
 
@@ -37,15 +37,8 @@ pub fn leftover_advice(node: NodeRef) -> String {
 /// What is wrong with the data of a node that would lead alone, beside its own cluster.
 pub const OUTDATED: &str = "is an older copy, from before the other members joined";
 
-/// Returns what to do if the data of `node` is [`OUTDATED`].
-pub fn outdated_advice(node: NodeRef, runner: Runner) -> String {
-    let invite = Step::Invite(node.name.clone()).describe(runner);
-    format!(
-        "If you have marked images while the node ran with this old data, or if the other members \
-         are lost, first see \"A node with old data\" in repair.md. To rejoin, {}. Then {invite}",
-        Step::SetAside(node).describe(runner)
-    )
-}
+/// What to do if the data of a node is [`OUTDATED`].
+pub const OUTDATED_ADVICE: &str = "see \"A node with old data\" in repair.md";
 
 /// Returns true if the node that sent `status` has no quorum, although it reaches a healthy
 /// majority.
@@ -62,26 +55,19 @@ pub fn is_unreached_by_majority(status: &ClusterStatus) -> bool {
 /// Returns what to do about `own`, for whose status [`is_unreached_by_majority`] is true.
 pub fn unreached_advice(own: &NodeStatus) -> String {
     format!(
-        "the other members work, but do not reach {}. If this lasts, let TCP port {} through the \
-         firewall of its machine; {MTU_ADVICE}",
+        "the other members work, but do not reach {}; if this lasts, let TCP port {} through the \
+         firewall of its machine",
         own.id, own.raft_port
     )
 }
 
-/// Follows the advice to open a port. A link that drops large packets looks like a firewall.
-pub const MTU_ADVICE: &str = "if that does not help, the network may drop large packets (MTU); \
-    try another network to find out";
-
 /// What to do if other machines cannot reach a node in WSL2.
-pub const WSL_ADVICE: &str = "By default, WSL2 is behind NAT, so other machines cannot connect to \
-    it. To change that, put networkingMode=mirrored under [wsl2] in the file .wslconfig in your \
-    Windows user folder, run `wsl --shutdown`, and open the node's client port and Raft port in \
-    the Windows firewall. Or forward both ports with `netsh interface portproxy`, and put the \
-    address of Windows into --peers";
+pub const WSL_ADVICE: &str =
+    "put networkingMode=mirrored into the file .wslconfig, as \"WSL2\" in repair.md shows";
 
 /// What to check if no machine in the own subnet responds at all.
-pub const ISOLATION_ADVICE: &str = "check the addresses and the firewalls, and use another network if \
-    the hotspot or Wi-Fi isolates its clients (AP isolation)";
+pub const ISOLATION_ADVICE: &str = "a firewall or the hotspot (AP isolation) may be in the way, as \"Nodes do not reach each \
+     other\" in repair.md explains";
 
 /// A larger clock error causes a warning. Laptops without NTP often differ by a few seconds.
 pub const CLOCK_ERROR_MS_MAX: u64 = 10_000;

@@ -1,5 +1,5 @@
 //! The exit codes. All commands but `serve` and `healthcheck` share one table, from [`OK`] to
-//! [`NO_QUORUM`]. The man pages print [`codes`].
+//! [`NO_QUORUM`]. The long help and the man pages print [`codes`].
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt as _;
@@ -85,7 +85,11 @@ pub fn from_error(error: &anyhow::Error) -> Code {
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::NoChoice(NoChoice::SeveralRun(_)),
         ) => return NO_QUORUM,
-        Some(DiscoveryError::OwnNodeDown { .. } | DiscoveryError::NoChoice(_)) => {
+        Some(
+            DiscoveryError::OwnNodeDown { .. }
+            | DiscoveryError::NoNode(_)
+            | DiscoveryError::NoChoice(_),
+        ) => {
             return UNREACHABLE;
         }
         Some(_) | None => {}
@@ -134,6 +138,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
         Some(
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::OwnNodeDown { .. }
+            | DiscoveryError::NoNode(_)
             | DiscoveryError::NoChoice(_)
             | DiscoveryError::WouldLoseQuorum { .. }
             | DiscoveryError::NotOwnNode { .. }
@@ -192,6 +197,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (OK, "healthy"),
             (FAILED, "the nodes reject the request, or the configuration is not valid"),
             (NEGATIVE, "degraded: a node is down, but the cluster serves"),
+            (UNREACHABLE, "no node responds, also if your ledger needs no server"),
             (NO_QUORUM, "no quorum, two leaders of one term, or different clusters"),
         ],
         "stop" => &[(OK, "the node is gone, or none was running"), (FAILED, "it still runs")],
@@ -205,9 +211,10 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "leadership was not transferred, or not to the node given with --to"),
         ],
         "bench" => &[
-            (OK, "every request succeeded"),
+            (OK, "less than 1 % of the requests failed, or less than --max-failed"),
             (FAILED, "could not run, or could not write its report"),
-            (NEGATIVE, "some requests failed"),
+            (NEGATIVE, "too many requests failed"),
+            (NO_QUORUM, "there was no quorum, so requests failed or stored no record"),
         ],
         "failover-drill" => &[
             (OK, "no record was lost or duplicated, and less than 1 % of the requests failed"),
@@ -313,7 +320,7 @@ mod tests {
         let refused = ClientError::NotSent { server: "a:1".into(), cause: TransportError::Refused };
         let unreachable = anyhow::Error::from(DiscoveryError::Unreachable(refused.clone()));
         assert_eq!(from_error(&unreachable), UNREACHABLE);
-        assert!(format!("{unreachable:#}").ends_with(&format!("addresses: {refused}")));
+        assert!(format!("{unreachable:#}").contains(&format!("the cluster: {refused}; ")));
 
         let request = anyhow::Error::from(DiscoveryError::Request(refused.clone()));
         assert_eq!(from_error(&request), UNREACHABLE);

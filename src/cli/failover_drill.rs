@@ -39,7 +39,7 @@ const RESULTS: &str = "Result options";
 /// another node takes over. It tests the cluster that `status` shows, and names that cluster in the
 /// first line that it prints. On a terminal it asks for confirmation. Crashed nodes restart, even
 /// if they run without `serve --supervise`. The drill starts temporary nodes only with --local, or
-/// if no cluster is configured or running.
+/// if no cluster is configured, runs, or is your current ledger.
 ///
 /// By default, run this command on the machine of a member, as root or as the user who runs that
 /// node. If the nodes were started with `serve --tokens FILE`, it works from any machine. It then
@@ -115,7 +115,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let plan = DrillPlan { local: target.fleet.is_some(), expects_outages, ..args.plan() };
-    if plan.iterations > 1 {
+    if plan.iterations > 1 && args.verbose {
         print("Between faults, the drill transfers leadership until every voter has led.\n");
     }
     let table = FaultTable::new(&plan, name_width);
@@ -315,13 +315,15 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     };
     let done = report.iterations.len();
     let planned = report.config.plan.iterations;
+    // The line has room in 80 columns for only one of the two adjectives.
+    let (acknowledged, temporary) =
+        if report.config.plan.local { ("", "temporary ") } else { ("acknowledged ", "") };
+    let nodes = format!("{} {temporary}nodes", report.config.servers.len());
     let records = match summary.acked {
-        0 => "no record was checked".to_owned(),
+        0 => format!("no record was checked on {nodes}"),
         acked => format!(
-            "{acked} acknowledged records on {} nodes: lost {}, duplicated {}",
-            report.config.servers.len(),
-            summary.lost,
-            summary.duplicated
+            "{acked} {acknowledged}records on {nodes}: lost {}, duplicated {}",
+            summary.lost, summary.duplicated
         ),
     };
     let failed = summary.counts.failed;
@@ -331,7 +333,7 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     if let Some(cause) = &summary.commonest_failure {
         text += &format!("the commonest error was: {cause}\n");
     }
-    if run_report::drill::has_more_records(report) {
+    if verbose && run_report::drill::has_more_records(report) {
         text +=
             &format!("{}\n", term::wrapped(run_report::drill::MORE_RECORDS, WIDTH, 0).join("\n"));
     }

@@ -20,6 +20,7 @@ use stegcluster_ops::measurement::Measurement;
 use crate::exit;
 use crate::flags::duration;
 use crate::flags::servers::{ServersArgs, Target, connect, in_test_run};
+use crate::output::term::Style;
 use crate::{interrupt, output};
 
 const PROGRAM: &str = "stegcluster";
@@ -110,7 +111,8 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let status = cluster.status()?;
     let servers = cluster.fault_targets(args.allow_outage)?;
     let stop = interrupt::take_over().graceful;
-    let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
+    let old =
+        status.leader_id.as_ref().context("no node leads; to see why, run `stegcluster status`")?;
     let old_term = status.term;
     let (signal, fault) = match args.signal {
         KillSignal::Crash => ("SIGKILL", FaultKind::Crash),
@@ -148,20 +150,22 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
             output::print(&output::step(step.at_ms, &step.label));
         }
     }
-    let advice = start_command.as_ref().map(|it| format!("\n{}", start_advice(old.as_str(), it)));
-    let advice = advice.unwrap_or_default();
+    let hint = match &start_command {
+        Some(command) => start_hint(old.as_str(), command),
+        None => "to see why, run `stegcluster status`".to_owned(),
+    };
     let Some(new_leader) = failover.new_leader else {
         ensure!(
             !loses_quorum,
             ClientError::NoQuorum {
-                advice: format!("no leader can be elected without {old}; start it again{advice}")
+                advice: format!("no leader can be elected without {old}; {hint}")
             }
         );
-        bail!("no new leader replaced {old} within {timeout_ms} ms{advice}");
+        bail!("no new leader replaced {old} within {timeout_ms} ms; {hint}");
     };
     ensure!(
         recovery != Recovery::NoWrite,
-        "{new_leader} replaced {old}, but no write succeeded within {timeout_ms} ms; see stegcluster status{advice}"
+        "{new_leader} replaced {old}, but no write succeeded within {timeout_ms} ms; {hint}"
     );
     let report = FailoverReport {
         schema: 1,
@@ -175,8 +179,12 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         start_command,
     };
     output::emit(args.json, &report, summary)?;
+    if report.start_command.is_some() && !args.json {
+        let cause = format!("{old} stays down, unless systemd or a container restarts it");
+        output::print_message(&format!("{cause}; {hint}"), Style::Plain);
+    }
     if let Some(warning) = drill::timeline::describe_missing(&report.missing_histories) {
-        output::eprint(&format!("warning: {warning}"));
+        output::warning(&warning);
     }
     ensure!(
         !args.wait || recovery == Recovery::Complete,
@@ -221,12 +229,9 @@ fn requoted_assignment(word: &str) -> Option<String> {
     is_ours.then(|| format!("{name}={}", shell_word(value)))
 }
 
-fn start_advice(name: &str, command: &str) -> String {
-    format!(
-        "{name} stays down, unless systemd or a container restarts it. To start it, run on its \
-         machine:\n  {}",
-        escape_invisible(command)
-    )
+/// The `command` has a line of its own already, because it may have backticks.
+fn start_hint(name: &str, command: &str) -> String {
+    format!("to start {name}, run this on its machine:\n  {}", escape_invisible(command))
 }
 
 fn summary(report: &FailoverReport) -> String {
@@ -246,9 +251,6 @@ fn summary(report: &FailoverReport) -> String {
             began\n"
             .to_owned(),
     };
-    if let Some(command) = &report.start_command {
-        text += &format!("{}\n", start_advice(old_leader, command));
-    }
     text
 }
 

@@ -38,11 +38,10 @@ use clap::{
 };
 use stegcluster_api::advice::Runner;
 use stegcluster_imaging::subprocess;
-use stegcluster_ops::discovery::DiscoveryError;
 
 use self::admin::{healthcheck, members, recover, start_over, transfer_leader};
-use self::flags::help;
 use self::flags::servers::ServersArgs;
+use self::flags::{help, usage};
 use self::image::{capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, init, keys, records, use_ledger};
 use self::output::destination;
@@ -138,14 +137,13 @@ pub fn run() -> ExitCode {
     }
     match subprocess::own_executable() {
         Ok(executable) => subprocess::enable(executable),
-        Err(error) => output::error(&format!("image decoders will not be isolated: {error}")),
+        Err(error) => output::warning(&format!("image decoders will not be isolated: {error}")),
     }
     if stegcluster_platform::IS_SIMULATED {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;
     }
-    let mut code = parse_and_run()
-        .unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
+    let mut code = parse_and_run().unwrap_or_else(|error| output::report(None, &error));
     on_demand::release();
     if let Some(error) = destination::take_lost_output() {
         let message = format!("cannot write the result to standard output: {error}");
@@ -177,7 +175,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 }
 
 fn parse_and_run() -> anyhow::Result<exit::Code> {
-    let mut command = help::grouped(Cli::command()).version(version());
+    let mut command = help::grouped(reference::with_exit_codes(Cli::command())).version(version());
     let first_word = std::env::args_os().nth(1).unwrap_or_default();
     // Clap would suggest a hidden command for a mistyped one.
     if HiddenCommand::has_subcommand(&first_word.to_string_lossy()) {
@@ -196,7 +194,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
             {
                 image::passphrase::check_no_value()?;
             }
-            error.exit()
+            return Ok(usage::report(&command, &error));
         }
         Err(help) => {
             let text = help.render();
@@ -206,25 +204,21 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
             return Ok(exit::OK);
         }
     };
-    check_global_flags(&command, &matches).unwrap_or_else(|error| error.exit());
+    if let Err(error) = check_global_flags(&command, &matches) {
+        return Ok(usage::report(&command, &error));
+    }
+    if can_add_stale(&matches) {
+        output::offer_without_quorum("add --stale to read one node's ledger");
+    }
     match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Ok(HiddenCommand::Node(args)) => on_demand::node::run(&args, serve::run_on_demand),
-        Err(_) => {
-            let cli = Cli::from_arg_matches(&matches);
-            let code = match cli.unwrap_or_else(|error| error.exit()).command.run() {
-                Ok(code) => code,
-                // A stale read would fail in the same way.
-                Err(error) if error.is::<DiscoveryError>() => return Err(error),
-                Err(error) => output::report(exit::from_error(&error), "", &error),
-            };
-            if code == exit::NO_QUORUM && can_add_stale(&matches) {
-                output::error(&"to read one node's ledger without a quorum, add --stale");
-            }
-            Ok(code)
-        }
+        Err(_) => match Cli::from_arg_matches(&matches) {
+            Ok(cli) => cli.command.run(),
+            Err(error) => Ok(usage::report(&command, &error)),
+        },
     }
 }
 

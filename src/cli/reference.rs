@@ -14,9 +14,11 @@ use stegcluster_config::settings;
 
 use super::{Cli, exit};
 use crate::output::destination::Destination;
+use crate::output::term;
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";
+const HELP_WIDTH: usize = 80;
 
 /// Write man pages and shell completions to a directory
 #[derive(Debug, clap::Args)]
@@ -56,7 +58,7 @@ pub fn files() -> io::Result<GeneratedFiles> {
 
 /// Returns the clap command without the hidden subcommands, which completions must not offer.
 pub fn public_command() -> Command {
-    let mut root = Cli::command().disable_help_subcommand(true);
+    let mut root = with_exit_codes(Cli::command()).disable_help_subcommand(true);
     root.build();
     root
 }
@@ -64,11 +66,8 @@ pub fn public_command() -> Command {
 /// Adds the man pages of `command` and its subcommands. `top` is the top-level subcommand that
 /// `command` belongs to.
 fn add_pages(command: &Command, top: Option<&str>, files: &mut GeneratedFiles) -> io::Result<()> {
-    let mut shown = command
-        .clone()
-        // `Man` would leave out the text of a flag that only the long help has.
-        .mut_args(|arg| arg.hide_short_help(false))
-        .after_long_help(closing_text(command, top));
+    // `Man` would leave out the text of a flag that only the long help has.
+    let mut shown = command.clone().mut_args(|arg| arg.hide_short_help(false));
     if top == Some("serve") {
         shown = shown
             .override_usage("stegcluster serve [OPTIONS]")
@@ -87,13 +86,29 @@ fn add_pages(command: &Command, top: Option<&str>, files: &mut GeneratedFiles) -
     Ok(())
 }
 
+/// Ends the long help of `root` and of all its subcommands with their exit codes.
+pub(crate) fn with_exit_codes(root: Command) -> Command {
+    let text = closing_text(&root, NAME);
+    root.after_long_help(text).mut_subcommands(|top| {
+        let name = top.get_name().to_owned();
+        with_codes_of(top, &name)
+    })
+}
+
+fn with_codes_of(command: Command, top: &str) -> Command {
+    let text = closing_text(&command, top);
+    command.after_long_help(text).mut_subcommands(|inner| with_codes_of(inner, top))
+}
+
 /// Returns the examples of `command`, and its exit codes.
-fn closing_text(command: &Command, top: Option<&str>) -> String {
+fn closing_text(command: &Command, top: &str) -> String {
+    const INDENT: usize = "  130 ".len();
     let examples = command.get_after_long_help().or(command.get_after_help());
-    let mut text = examples.map(ToString::to_string).unwrap_or_default();
-    text += "\n\nExit status:";
-    for (code, meaning) in exit::codes(command, top.unwrap_or(NAME)) {
-        text += &format!("\n  {code:<3} {meaning}");
+    let mut text = examples.map(|examples| format!("{examples}\n\n")).unwrap_or_default();
+    text += "Exit status:";
+    for (code, meaning) in exit::codes(command, top) {
+        let lines = term::wrapped(meaning, HELP_WIDTH - INDENT, 0);
+        text += &format!("\n  {code:<3} {}", lines.join(&format!("\n{:INDENT$}", "")));
     }
     text
 }

@@ -75,7 +75,7 @@ pub fn run(args: &StopArgs) -> Result<exit::Code> {
             let steps = RunningNode::all().into_iter().filter(RunningNode::is_own);
             let steps = steps.map(|node| Step::Stop(node.node_ref()).describe(node.runner()));
             bail!(
-                "nothing was stopped, because several nodes run. To choose one, {}",
+                "nothing was stopped, because several nodes run; to choose one, {}",
                 steps.format(", or ")
             )
         }
@@ -161,7 +161,7 @@ fn explain_absence(choice: &Choice, other: Option<&RunningNode>) -> Result<()> {
         }
         (Reason::NamedDir, ..) => output::print(&format!("No node runs in {}.\n", dir.escaped())),
         (_, Some(other), _) => bail!(
-            "nothing was stopped: your current ledger is not that of {}. To stop that, {}",
+            "nothing was stopped: your current ledger is not that of {}; to stop that, {}",
             other.describe(),
             Step::Stop(other.node_ref()).describe(other.runner())
         ),
@@ -198,7 +198,7 @@ impl RunningNode {
         match DataDir::lock_holder(dir) {
             Some(pid) if claim::state(dir) == ClaimState::Free => bail!(
                 "nothing was stopped: {} is in use by process {pid}, which is no node that this \
-                 command can reach. If it runs in a container, stop that container",
+                 command can reach; if it runs in a container, stop that container",
                 dir.escaped()
             ),
             _ => Ok(None),
@@ -249,7 +249,7 @@ impl RunningNode {
             Runner::Container => "a container",
         };
         let step = step(self.node_ref()).describe(self.runner());
-        bail!("nothing was stopped, because {owner} runs {}. Instead, {step}", self.describe())
+        bail!("nothing was stopped, because {owner} runs {}; {step}", self.describe())
     }
 
     /// Fails if the node's open files may be the last copy of its ledger.
@@ -267,8 +267,8 @@ impl RunningNode {
         ensure!(
             !lasting.any(is_missing_files),
             "nothing was stopped: the files of {} were deleted or moved, and it may have the last \
-             copy of the ledger. First run `stegcluster backup create --out saved.jsonl`, and then \
-             `stegcluster stop --accept-loss`; see \"Missing files\" in repair.md",
+             copy of the ledger; run `stegcluster backup create --out saved.jsonl`, and then \
+             `stegcluster stop --accept-loss`",
             self.describe()
         );
         Ok(())
@@ -309,12 +309,12 @@ fn check_identified<'a>(mut processes: impl Iterator<Item = &'a LocalNode>) -> R
     let is_own = |process: &LocalNode| process.is_trusted || geteuid().is_root();
     let Some(silent) = processes.find(|it| !is_identified(it) && is_own(it)) else { return Ok(()) };
     let advice = match silent.pid {
-        Some(pid) => format!("If it is frozen, run `kill -CONT {pid}`, and repeat this command"),
-        None => "It runs outside of this container; stop it there".to_owned(),
+        Some(pid) => format!("if it is frozen, run `kill -CONT {pid}`, and repeat this command"),
+        None => "stop it outside of this container".to_owned(),
     };
     bail!(
         "nothing was stopped: the process at {} does not respond, so it is unknown which node it \
-         is. {advice}",
+         is; {advice}",
         silent.address
     )
 }

@@ -67,8 +67,8 @@ impl PeerRefusal {
     /// Records that a node refuses this one, for this `cause`.
     pub fn set(&self, cause: impl std::fmt::Display) {
         let warning = format!(
-            "another node refuses this one: {cause}. If you correct a setting or the secret file of \
-             this node, then {}",
+            "another node refuses this one: {cause}. After you have corrected a setting or the \
+             secret file of this node, {}",
             Step::Restart(NodeRef::named(&self.own_name))
         );
         self.warnings.set(REFUSED_WARNING, warning);

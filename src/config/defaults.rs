@@ -100,8 +100,9 @@ impl AvailableMemory {
         let limit_mib = self.limit_mib;
         (memory_mib > limit_mib).then(|| {
             format!(
-                "memory_mib is {memory_mib}, but this process is limited to {limit_mib} MiB, so the \
-                 kernel may kill it. Raise that limit, or lower memory_mib (its minimum is {})",
+                "memory_mib is {memory_mib}, but this process is limited to {limit_mib} MiB, so \
+                 the kernel may kill it; raise that limit, or lower memory_mib (its minimum is \
+                 {})",
                 limits::MEMORY_MIB_MIN
             )
         })

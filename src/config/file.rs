@@ -272,7 +272,7 @@ log: {format: json, filter: debug}
         let table = [
             (
                 "log:\n  colour: red\n",
-                "c.yaml line 2: unknown key `log.colour`; known here: log.format, log.filter",
+                "c.yaml line 2: unknown key `log.colour`; the keys here are log.format, log.filter",
             ),
             ("log: text\n", "c.yaml line 1: log: must hold format, filter, not a string"),
             ("- n1\n", "c.yaml line 1: the file must hold keys and values, not a list"),
@@ -298,9 +298,9 @@ log: {format: json, filter: debug}
         }
         let error =
             Layer::from_yaml("c.yaml", "cluster: x\nlisten_on: y\n").unwrap_err().to_string();
-        assert!(
-            error.starts_with("c.yaml line 2: unknown key `listen_on`; known here: cluster, id, ")
-        );
+        assert!(error.starts_with(
+            "c.yaml line 2: unknown key `listen_on`; the keys here are cluster, id, "
+        ));
         assert!(error.ends_with(", log, snapshots"), "{error}");
     }
 

@@ -362,11 +362,11 @@ mod tests {
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE].map(|it| root.path().join("n2").join(it));
         files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
         assert!(
-            config(root.path(), "id=n2").unwrap_err().contains("Start it once with the --peers")
+            config(root.path(), "id=n2").unwrap_err().contains("start it once with the --peers")
         );
         std::fs::write(&files[0], "{").unwrap();
         let flags = "id=n2 join=127.0.0.1 listen=127.0.0.2";
-        assert!(config(root.path(), flags).unwrap_err().contains("restrictions are unknown"));
+        assert!(config(root.path(), flags).unwrap_err().contains("protect this node are unknown"));
         assert!(config(root.path(), &format!("{flags} allow_less_protection=true")).is_ok());
     }
 }

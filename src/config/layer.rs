@@ -276,7 +276,7 @@ pub(super) fn known_key(at: &Source, key: &str) -> Result<&'static str> {
     let keys = settings::all().map(|setting| setting.get_id().as_str());
     let in_section = keys.filter(|known| known.split('.').next() == section).join(", ");
     let known = if in_section.is_empty() { keys_under("") } else { in_section };
-    let cause = format!("unknown key `{key}`; known here: {known}");
+    let cause = format!("unknown key `{key}`; the keys here are {known}");
     Err(ConfigError::Syntax { at: at.clone(), cause })
 }
 
@@ -325,7 +325,7 @@ mod tests {
         assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
         assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
         let error = layer.assignment("timings=wan").unwrap_err().to_string();
-        assert!(error.contains("known here: timings.preset"), "{error}");
+        assert!(error.contains("the keys here are timings.preset"), "{error}");
     }
 
     #[test]

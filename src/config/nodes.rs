@@ -443,7 +443,7 @@ fn warnings(count: usize, raft_advertise: &Endpoint, address: SocketAddr) -> Vec
     if count > 1 && (raft_advertise.port != address.port() || is_local) {
         warnings.push(format!(
             "the other nodes connect to {raft_advertise}, but this node listens on {address} \
-             (--raft-listen); this works only if something forwards these connections"
+             (--raft-listen), which works only if something forwards these connections"
         ));
     }
     warnings

@@ -35,12 +35,9 @@ const EXCLUDING_KEYS: [&str; 9] = [
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NoStart {
-    #[error("this command runs under sudo. {}", WayBack::LeaveOutSudo(None).describe(Runner::Terminal))]
+    #[error("this command runs under sudo; {}", WayBack::LeaveOutSudo(None).describe(Runner::Terminal))]
     Sudo,
-    #[error(
-        "no command starts a node with these settings or this data. Instead, {}",
-        Step::AskServe
-    )]
+    #[error("no command starts a node with these settings or this data; {}", Step::AskServe)]
     NeedsServe,
     #[error(transparent)]
     Settings(#[from] ConfigError),

@@ -243,7 +243,7 @@ fn check(config: &ServeConfig, layer: &Layer) -> Result<(), Mismatch> {
     let Settings { memory_mib, cover_cache_mib, solo_after, .. } = config.settings;
     let election = Duration::from_millis(config.timings.election_timeout_max_ms);
     let cause = format!(
-        "must be longer than {election:?}; otherwise nodes would enter solo mode during an \
+        "must be longer than {election:?}, because otherwise nodes would enter solo mode during an \
          ordinary election"
     );
     let outlasts_election = match solo_after {
@@ -277,11 +277,9 @@ fn check_kept_address(
         return Ok(());
     }
     let cause = format!(
-        "this node listens only on {ip}, and this machine does not have that address now. Connect \
-         that network, or start with {}. To listen on every network, start once with {} \
-         --allow-less-protection",
-        flag(key, "NEW_ADDRESS"),
-        flag(key, "0.0.0.0")
+        "this node listens only on {ip}, and this machine does not have that address now; connect \
+         that network, or start with {}",
+        flag(key, "NEW_ADDRESS")
     );
     Err(Mismatch::new(&[key], cause))
 }

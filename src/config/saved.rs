@@ -335,7 +335,7 @@ mod tests {
             assert_eq!(start(&datadir, "").unwrap().settings.solo_after, SoloAfter::Never);
         }
         files.iter().for_each(|file| fs::write(file, "{").unwrap());
-        assert!(start(&datadir, "").unwrap_err().contains("restrictions are unknown"));
+        assert!(start(&datadir, "").unwrap_err().contains("protect this node are unknown"));
     }
 
     #[test]

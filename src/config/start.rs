@@ -53,7 +53,7 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
     check_usable(flags, stored)?;
     let start = choose_start(flags, &id, stored)?;
     if matches!(stored.data, NodeData::Outdated(_)) && start != Start::Isolated {
-        return Err(Refusal::Outdated { id, dir: stored.dir.clone() });
+        return Err(Refusal::Outdated { id });
     }
     let refusal = if flags.node.data_dir.is_none() && survey.dirs.nodes.is_none() {
         Some(Refusal::NoHome)
@@ -67,7 +67,10 @@ pub(super) fn decide<'a>(flags: &StartFlags<'_>, survey: &'a Survey) -> Result<D
             Current::Several(_) | Current::Unreadable(..) if is_default => {
                 Some(Refusal::NoChoice(no_current_ledger(&survey.current)))
             }
-            _ => Some(Refusal::NoNode { node, is_default, way_back: way_back(is_default, survey) }),
+            Current::None if let NodeData::Unformed(identity) = &stored.data => {
+                Some(Refusal::Unformed { id: identity.node.clone() })
+            }
+            _ => Some(Refusal::NoNode { node, way_back: way_back(is_default, survey) }),
         }
     } else {
         refuse_second_ledger(flags.node, &start, stored, survey)
@@ -303,7 +306,7 @@ fn check_consistent(node: &NodeSettings, has_peers: bool, stored: &Stored) -> Re
     } else if begins && node.join.is_some() {
         "a node cannot have both --init and --join"
     } else if begins && node.nodes.is_some() {
-        "a node with a node list (--peers) needs no such flag. Leave out --init to form a cluster \
+        "a node with a node list (--peers) needs no such flag; leave out --init to form a cluster \
          with the listed nodes, or leave out the list to start a single node"
     } else {
         return Ok(());
@@ -356,7 +359,7 @@ mod tests {
     const LAPTOPS: &str = "nodes=n1=203.0.113.1:8081,n2=203.0.113.2:8082,n3=203.0.113.3:8083";
     const LOCAL: &str = "nodes=n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
     const OTHER_CLUSTER: &str =
-        "To leave it, stop the node if it runs, and run `stegcluster start-over`";
+        "under another name, stop the node if it runs, and run `stegcluster start-over`";
 
     fn invited(id: &str, cluster: ClusterUuid) -> String {
         let secret = ClusterSecret::from_bytes(&[1; 16]).unwrap();
@@ -435,7 +438,7 @@ mod tests {
             assert_eq!((config.id.as_str(), config.listen.port()), ("n2", 8082));
             assert_eq!(config.start, Start::Resume);
         }
-        home.assert_refuses(&format!("id=n3 {LAPTOPS}"), "To start n2, run `stegcluster serve`");
+        home.assert_refuses(&format!("id=n3 {LAPTOPS}"), "to start n2, run `stegcluster serve`");
         home.assert_refuses(&invited("n2", ClusterUuid(Uuid::nil())), OTHER_CLUSTER);
         fs::write(home.path("stegcluster/node").join(IDENTITY_FILE), "corrupt").unwrap();
         assert_eq!(home.assert_uses("", "node").id.as_str(), "n2");
@@ -450,7 +453,7 @@ mod tests {
             home.run(&line);
             assert!(home.assert_uses(&format!("id={id}"), dir).listen.ip().is_loopback());
         }
-        home.assert_refuses("", "`stegcluster serve --id NAME` for each of n1, n2, n3");
+        home.assert_refuses("", "--id n2` and `stegcluster serve --id n3`");
         home.assert_uses(&invited("n4", CLUSTER), "node-n4");
         for id in ["n1", "n2"] {
             home.assert_refuses(&format!("id={id} {LAPTOPS}"), OTHER_CLUSTER);
@@ -460,20 +463,21 @@ mod tests {
     #[test]
     fn plain_start_never_begins_a_ledger() {
         let home = Home::new();
-        let assert_all_refused = || {
-            for settings in ["", "id=n2", "data_dir=~/other", "listen=0.0.0.0", "secret_file=x"] {
-                for way in ["--local 3", "--init", "--peers", "members invite"] {
-                    home.assert_refuses(settings, way);
-                }
+        let assert_all_refused = |advice| {
+            for settings in ["", "id=n2", "listen=0.0.0.0", "secret_file=x"] {
+                home.assert_refuses(settings, advice);
             }
+            home.assert_refuses("data_dir=~/other", "has no node");
         };
-        assert_all_refused();
+        ["--local 3", "--init", "--peers", "members invite"]
+            .into_iter()
+            .for_each(assert_all_refused);
         // The cluster of this node never formed.
         DataDir::open(&home.path("stegcluster/node"), &"n3".parse().unwrap()).unwrap();
-        assert_all_refused();
+        assert_all_refused("n3 has not joined a cluster yet");
         home.run(LAPTOPS);
         home.delete("stegcluster");
-        assert_all_refused();
+        assert_all_refused("members invite n1");
         assert_eq!(home.assert_uses(LAPTOPS, "node").start, Start::Form);
         home.assert_refuses("init=true", "none was begun");
     }
@@ -483,11 +487,11 @@ mod tests {
         let home = Home::new();
         home.run(&format!("id=n2 {LAPTOPS} data_dir=~/real"));
         assert_eq!(home.config("").unwrap().data_dir, home.path("real"));
-        home.assert_refuses("id=n3", "no node. To start n2, run `stegcluster serve`");
+        home.assert_refuses("id=n3", "no node; to start n2, run `stegcluster serve`");
         let user_dirs = UserDirs { is_sudo: true, state: None, ..home.user() };
         let resolved = resolve(&Layers { user_dirs, ..Layers::default() }).unwrap();
         let error = resolved.check_start().unwrap_err();
-        assert!(error.to_string().contains("no node. Leave out sudo"), "{error}");
+        assert!(error.to_string().contains("no node; leave out sudo"), "{error}");
     }
 
     #[test]
@@ -497,7 +501,9 @@ mod tests {
             home.run(&format!("init=true {dir}"));
             for others in [LAPTOPS, LOCAL, &format!("id=n2 {LAPTOPS}"), "join=203.0.113.2"] {
                 let error = home.config(&format!("{others} {dir}")).unwrap_err().to_string();
-                assert!(error.find("members invite").unwrap() < error.find("start-over").unwrap());
+                assert!(
+                    error.find("members invite").unwrap() < error.find("Leave a cluster").unwrap()
+                );
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use itertools::Itertools as _;
 use serde::Serialize;
+pub use stegcluster_api::cluster::Health;
 use stegcluster_api::cluster::{
     ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
 };
@@ -10,22 +11,6 @@ use stegcluster_config::nodes::Endpoint;
 
 use crate::client::ClientError;
 use crate::stranger::without_text;
-
-/// The overall health of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Health {
-    /// The cluster reports itself healthy, and every node that responded has a quorum.
-    Healthy,
-    /// Writes commit, but the cluster is not fully healthy.
-    Degraded,
-    /// There is no leader that commits writes.
-    NoQuorum,
-    /// A term has two leaders, or the nodes' cluster ids or ledgers differ.
-    Conflict,
-    /// No node has sent a usable status.
-    Unreachable,
-}
 
 /// The result of a status request to one server.
 pub type StatusResult = Result<ClusterStatus, ClientError>;
@@ -116,15 +101,10 @@ pub fn most_current<'a>(
 /// Returns the overall health. The other `statuses` can make it worse than `best` says, but no
 /// better.
 fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
-    let settled = || best.healthy && statuses.iter().all(|status| status.quorum);
-    if has_conflict(statuses) {
-        Health::Conflict
-    } else if !best.quorum || best.leader_id.is_none() {
-        Health::NoQuorum
-    } else if settled() {
-        Health::Healthy
-    } else {
-        Health::Degraded
+    match best.health() {
+        _ if has_conflict(statuses) => Health::Conflict,
+        Health::Healthy if !statuses.iter().all(|status| status.quorum) => Health::Degraded,
+        health => health,
     }
 }
 
@@ -137,7 +117,7 @@ pub fn lost_data(statuses: &[&ClusterStatus]) -> Vec<NodeName> {
 /// Returns a copy of `best`, replacing each node's entry with what that node reports about itself
 /// in `statuses`, if it responded.
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
-    let mut merged = best.clone();
+    let mut merged = ClusterStatus { verdict: None, ..best.clone() };
     let has_solo_node =
         statuses.iter().filter_map(|status| status.own()).any(|own| own.mode == NodeMode::Solo);
     for node in &mut merged.nodes {

@@ -41,25 +41,23 @@ pub enum ChangeError {
     Request(#[from] ClientError),
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    #[error("{goal}: timed out; see stegcluster status")]
+    #[error("{goal}: timed out; to see why, run `stegcluster status`")]
     TimedOut { goal: String },
     #[error("{goal}: interrupted")]
     Interrupted { goal: String },
     #[error("the node's status does not list that node")]
     NotListed,
-    #[error("{problem}. For a node on this machine, give a name, or an address on loopback")]
+    #[error("{problem}")]
     OnlyLoopback { problem: String },
     #[error("{}", member_runs(name))]
     IsRunning { name: NodeName },
     #[error("{other} responds at {address}, not {name}")]
     OtherNode { other: String, address: String, name: NodeName },
-    #[error(
-        "{name} belongs to another cluster. Make a backup of that cluster. On the machine of \
-         {name}, {}. Then repeat this command",
-        Step::SetAside(NodeRef::named(name))
-    )]
+    #[error("{name} belongs to another cluster; see \"Leave a cluster\" in repair.md")]
     OtherCluster { name: NodeName },
-    #[error("{name} is not a member, and is not invited; see stegcluster status")]
+    #[error(
+        "{name} is not a member, and is not invited; to see the members, run `stegcluster status`"
+    )]
     Unknown { name: NodeName },
 }
 
@@ -207,7 +205,7 @@ impl MemberChange {
         let contact = status.own().ok_or(ChangeError::NotListed)?;
         if is_loopback(contact) && machine != NewMachine::This {
             let problem = format!(
-                "{} listens only on loopback, so no other machine can join it. To change that, {}",
+                "{} listens only on loopback, so no other machine can join it; {}",
                 contact.id,
                 Step::ListenOnNetwork(NodeRef::named(&contact.id), contact.http_port)
             );

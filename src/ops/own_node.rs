@@ -1,6 +1,5 @@
 //! Finds out why the user's own node does not respond.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use stegcluster_api::advice::{Runner, Step};
@@ -10,8 +9,7 @@ use stegcluster_config::ledger::choice::Choice;
 use stegcluster_platform::local_node::LocalNode;
 use stegcluster_platform::net::own_address;
 
-/// The state of a user's node that does not respond. It displays as advice, without the last full
-/// stop.
+/// The state of a user's node that does not respond.
 #[derive(Debug, Clone, PartialEq)]
 pub enum OwnNode {
     /// It runs, but listens on this address, which its machine no longer has.
@@ -40,40 +38,34 @@ impl OwnNode {
             _ => Self::Unresponsive(node.address.clone()),
         }
     }
-}
 
-impl fmt::Display for OwnNode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns `cause`, followed by what is known about the node, and by the hint.
+    pub fn after(&self, cause: &str) -> String {
         match self {
-            Self::LostAddress(ip) => write!(
-                f,
-                "It runs, but this machine no longer has its address {ip}. Connect that network \
-                 again, or restart the node with another --listen"
+            Self::LostAddress(ip) => format!(
+                "{cause}: it runs, but this machine no longer has its address {ip}; connect that \
+                 network again, or restart the node with another --listen"
             ),
-            Self::Unresponsive(address) => write!(
-                f,
-                "Its process exists, so it is still starting, is frozen, or has a firewall in \
-                 front of {address}. A freeze from `kill-leader`, the drill or the dashboard ends \
-                 by itself. If you have suspended it, resume it with `fg` or `kill -CONT`"
+            Self::Unresponsive(address) => format!(
+                "{cause}: its process exists, so it is still starting, is frozen, or has a firewall \
+                 in front of {address}; try again, or resume it with `fg` if you have suspended it"
             ),
-            Self::Stopped(way_back) => f.write_str(&way_back.describe(Runner::current())),
-            Self::Unknown => write!(f, "To start one, {}", Step::AskServe),
+            Self::Stopped(way_back) => way_back.after(cause, Runner::current()),
+            Self::Unknown => format!("{cause}; {}", Step::AskServe),
         }
     }
-}
 
-/// Returns the sentences, without full stops, for a host on which discovery finds no cluster.
-pub(crate) fn not_found(own: &OwnNode) -> [String; 3] {
-    let others = format!(
-        "If your cluster runs on other machines, give their addresses with --servers. To try \
-         three nodes on this machine, {}",
-        Step::LocalTrial
-    );
-    let cause = match own {
-        OwnNode::Unknown => "no node runs on this host",
-        _ => "no node runs for your ledger",
-    };
-    [cause.to_owned(), own.to_string(), others]
+    /// Returns the error of a host on which discovery finds no cluster.
+    pub(crate) fn not_found(&self) -> String {
+        match self {
+            Self::Unknown => format!(
+                "no node runs on this host; name a running one with --servers. To try three \
+                 temporary nodes, {}",
+                Step::LocalTrial
+            ),
+            _ => self.after("no node runs for your ledger"),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -84,7 +76,7 @@ mod tests {
     fn running_node_without_its_address_gets_other_advice() {
         for (address, is_lost) in [("203.0.113.9:8081", true), ("127.0.0.1:8081", false)] {
             let node = LocalNode { address: address.into(), ..LocalNode::default() };
-            assert_eq!(OwnNode::running(&node).to_string().contains("--listen"), is_lost);
+            assert_eq!(OwnNode::running(&node).after("").contains("--listen"), is_lost);
         }
     }
 }

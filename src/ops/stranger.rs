@@ -30,6 +30,7 @@ pub(crate) fn without_text(status: ClusterStatus) -> ClusterStatus {
         nodes: status.nodes.into_iter().map(node_without_text).collect(),
         invited: Vec::new(),
         lost_data: Vec::new(),
+        verdict: None,
     }
 }
 

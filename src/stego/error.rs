@@ -106,7 +106,7 @@ pub enum StegoError {
     /// The payload is absent or corrupt, or the passphrase is wrong or missing. These cases share
     /// one error, so that an attacker cannot distinguish them.
     #[error(
-        "no payload found; check the passphrase (or omit it), and use the original image file; a robust secret does not survive cropping"
+        "no payload found; check the passphrase, and use the image file exactly as it was sent"
     )]
     NoPayload,
     /// A newer release wrote the payload.

@@ -76,7 +76,11 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
         &["n1 is the only member of cluster", "with 30 records"],
     );
     assert!(backup.join("identity.json").is_file() && backup.join("store").is_dir());
-    check(&recover(&["--majority-is-lost"]), 1, &["n1 is already a single-node cluster; start it"]);
+    check(
+        &recover(&["--majority-is-lost"]),
+        1,
+        &["n1 is already a single-node cluster\nhint: start it"],
+    );
 
     cluster.start(0);
     assert_eq!(cluster.wait_healthy(), 0);
@@ -158,7 +162,7 @@ fn bootstrap_waits_for_all_nodes_or_a_shorter_list() {
     let mut cluster = Cluster::configured(3, &[]);
     cluster.start(0);
     cluster.start(1);
-    let missing = "Missing: n3";
+    let missing = "still waits for n3";
     for index in [0, 1] {
         cluster.wait("the status names the missing node", |cluster| {
             let status = cluster.nodes[index].client.status()?;
@@ -166,7 +170,7 @@ fn bootstrap_waits_for_all_nodes_or_a_shorter_list() {
         });
         cluster.wait_for_log(index, missing);
     }
-    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", "n3 is down", "shorten"]);
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", "yet from n3", "repair.md"]);
     (0..2).for_each(|index| cluster.kill(index));
     form_without_last_node(&mut cluster);
     let early = commit_all(&[&cluster.nodes[0].client, &cluster.nodes[1].client], "early", 20);
@@ -197,7 +201,7 @@ fn backup_restores_into_another_cluster_idempotently() {
         check(
             &run(&cluster, &["backup", "create", &out]),
             1,
-            &["exists already; --force overwrites it"],
+            &["exists already\nhint: --force overwrites it"],
         );
         let lines =
             String::from_utf8(run(&cluster, &["records", "list", "--all", "--json"]).stdout)
@@ -270,18 +274,18 @@ fn status_reports_stopped_nodes_and_what_helps() {
     });
     let name = cluster.nodes[dead].name.clone();
     let down = format!("{name} is down: ");
-    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down, "To start it"]);
+    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down, "to start it"]);
 
     cluster.kill(leader);
     cluster.wait("the last node notices that it has no quorum", |cluster| {
         let status = cluster.nodes[survivor].client.status()?;
         (!status.quorum).then_some(())
     });
-    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", " are down: ", "stegcluster recover"]);
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", " are down: ", "to start them"]);
     cluster.kill(survivor);
     check(
         &run(&cluster, &["status"]),
         4,
-        &["UNREACHABLE", "connection refused", "Nothing listens"],
+        &["UNREACHABLE", "connection refused", "if the addresses are right"],
     );
 }

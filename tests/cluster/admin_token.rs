@@ -80,7 +80,7 @@ fn token_is_useless_from_another_machine_unless_the_node_is_open() {
                 grep -F \"http://127.0.0.1:8081/#token=$(cat data/admin.token)\"";
             machines.check("n1", status, 0, &[]);
         }
-        machines.check("n2", invite, 1, &["works only from that machine"]);
+        machines.check("n2", invite, 1, &["run the command on a member's machine"]);
 
         assert!(machines.stop_nodes("n1"));
         machines.start_node("n1", &format!("{serve} --open"));

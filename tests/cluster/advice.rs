@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use stegcluster_api::advice::PACKAGE_CONFIG;
 use stegcluster_api::shell_word;
 
-use crate::machines::{FOUNDERS, Machines, on_machines};
+use crate::machines::{FOUNDERS, Machines, commands_in, on_machines};
 use crate::service::Services;
 use crate::support::{TIMEOUT, write_private};
 
@@ -57,16 +57,16 @@ fn stopped(lab: &mut Lab<'_>) {
     lab.form(None);
     lab.stop("n3");
     let on_other_machine = lab.wait("n1", STATUS, "n3 is down");
-    let on_own_machine = lab.wait("n3", STATUS, "To start");
+    let on_own_machine = lab.wait("n3", STATUS, "hint: to start");
     let start = lab.start_command();
     assert_eq!(command(&on_own_machine, start), command(&on_other_machine, start));
     if lab.is_packaged() {
         // These commands look for the user's own node, and must not touch the package's.
         for (line, code, advice) in [
-            ("stegcluster serve", 2, "`sudo systemctl start stegcluster@n3`"),
-            ("sudo stegcluster serve", 2, "`sudo systemctl start stegcluster@n3`"),
-            ("stegcluster start-over", 1, "start-over --data-dir /var/lib/stegcluster/n3`"),
-            ("stegcluster recover --dry-run", 1, "--data-dir /var/lib/stegcluster/n3 --dry-run`"),
+            ("stegcluster serve", 2, ": sudo systemctl start stegcluster@n3"),
+            ("sudo stegcluster serve", 2, ": sudo systemctl start stegcluster@n3"),
+            ("stegcluster start-over", 1, "start-over --data-dir /var/lib/stegcluster/n3"),
+            ("stegcluster recover --dry-run", 1, "--data-dir /var/lib/stegcluster/n3 --dry-run"),
         ] {
             lab.machines.check("n3", &lab.script("n3", line), code, &[advice]);
         }
@@ -83,10 +83,8 @@ fn lost_its_data(lab: &mut Lab<'_>) {
         lab.run("n3", &format!("echo {} >{PACKAGE_CONFIG}", shell_word(STOCK_CONFIG)));
     }
     lab.follow("n3", &advice, lab.start_command());
-    let log = if lab.is_packaged() { command(&advice, "journalctl") } else { "cat log".to_owned() };
-    // Only a service still knows its name.
-    let refusal = lab.wait("n3", &log, "members invite").replace("invite NAME", "invite n3");
-    lab.invite(&refusal, &["n3"]);
+    lab.wait("n3", lab.log_command("n3").as_str(), "that `members invite` prints");
+    lab.invite(&lab.invite_command("n3"), &["n3"]);
 }
 
 fn began_a_second_ledger(lab: &mut Lab<'_>) {
@@ -95,9 +93,9 @@ fn began_a_second_ledger(lab: &mut Lab<'_>) {
     lab.start_with("n3", "init: true\nlisten: 0.0.0.0:8081\n");
     let warning = lab.wait("n3", STATUS, "may have lost its data and begun a second ledger");
     let advice = lab.wait("n1", STATUS, "belongs to another cluster");
-    assert_eq!(command(&warning, "members invite"), command(&advice, "members invite"));
-    lab.follow_set_aside("n3", &advice);
-    lab.invite(&advice, &["n3"]);
+    assert!([warning, advice].iter().all(|it| it.contains(r#""A second ledger" in repair.md"#)));
+    lab.set_aside("n3");
+    lab.invite(&lab.invite_command("n3"), &["n3"]);
 }
 
 fn wrong_address(lab: &mut Lab<'_>) {
@@ -108,7 +106,7 @@ fn wrong_address(lab: &mut Lab<'_>) {
     for machine in FOUNDERS {
         let advice = lab.wait(machine, STATUS, "n2 cannot reach n1 at 10.231.0.111:5001");
         assert!(
-            advice.contains("both run. First compare the addresses in the node list"),
+            advice.contains("both run\nhint: compare the addresses in the node list"),
             "{advice}"
         );
     }
@@ -124,12 +122,12 @@ fn wrong_address(lab: &mut Lab<'_>) {
         lab.start_listed(machine, LIST, None);
     }
     let status = if lab.is_packaged() {
-        command(&lab.wait("n2", STATUS, "A node runs on this machine"), "--servers")
+        command(&lab.wait("n2", STATUS, "to ask the node on this machine"), "--servers")
     } else {
         STATUS.to_owned()
     };
     let advice = lab.wait("n2", &status, "If all addresses have changed");
-    assert!(advice.contains("n2 192.168.43.12:8081"), "{advice}");
+    assert!(advice.contains("192.168.43.12:8081"), "{advice}");
     if lab.is_packaged() {
         assert!(advice.contains("put the real addresses into the node list"), "{advice}");
         for machine in FOUNDERS {
@@ -138,8 +136,7 @@ fn wrong_address(lab: &mut Lab<'_>) {
         }
     } else {
         for machine in ["n1", "n3"] {
-            lab.stop(machine);
-            lab.follow(machine, &advice, "serve --join");
+            lab.follow(machine, &advice, "serve --restart --join");
         }
     }
 }
@@ -150,11 +147,11 @@ fn wrong_secret(lab: &mut Lab<'_>) {
     lab.start_listed("n3", LIST, Some("another secret, which is long enough too"));
     lab.wait("n3", STATUS, "every node needs the same secret");
     lab.write_secret("n3", SECRET);
-    let advice = lab.wait("n3", STATUS, "If you correct a setting or the secret file");
+    let advice = lab.wait("n3", STATUS, "corrected a setting or the secret file");
     if lab.is_packaged() {
         lab.follow("n3", &advice, "systemctl restart");
     } else {
-        assert!(advice.contains("`stegcluster serve --restart`"), "{advice}");
+        assert!(advice.contains("\n  stegcluster serve --restart\n"), "{advice}");
         lab.stop("n3");
         lab.start_listed("n3", LIST, Some(SECRET));
     }
@@ -165,14 +162,12 @@ fn meant_to_grow(lab: &mut Lab<'_>) {
     lab.wait("n1", STATUS, "healthy: ");
     lab.mark();
     let add = lab.script("n1", "stegcluster members add n2=10.0.0.2");
-    let listen =
-        if lab.is_packaged() { "`listen: 0.0.0.0:8081`" } else { "--listen 0.0.0.0:8081`" };
+    let listen = if lab.is_packaged() { "`listen: 0.0.0.0:8081`" } else { "--listen 0.0.0.0:8081" };
     lab.machines.check("n1", &add, 1, &["listens only on loopback", listen]);
 
     lab.stop("n1");
     lab.start_listed("n1", LIST, None);
-    let log = if lab.is_packaged() { "journalctl -u stegcluster@n1" } else { "cat log" };
-    let refusal = lab.wait("n1", log, "is a single node with its own ledger");
+    let refusal = lab.wait("n1", &lab.log_command("n1"), "is a single node with its own ledger");
     if lab.is_packaged() {
         assert!(refusal.contains("add `secret_file:` with its path and the list"), "{refusal}");
         // The service of n2 has also run once before the edit.
@@ -180,23 +175,22 @@ fn meant_to_grow(lab: &mut Lab<'_>) {
         lab.wait("n2", STATUS, "healthy: ");
         lab.stop("n2");
         ["n1", "n2"].iter().for_each(|machine| lab.start_listed(machine, LIST, Some(SECRET)));
-        let advice = lab.wait("n1", STATUS, "belong to different clusters").replace("NAME", "n2");
-        assert!(advice.contains("n1 has 1 record; n2 has 0 records"), "{advice}");
-        lab.follow_set_aside("n2", &advice);
+        let advice = lab.wait("n1", STATUS, "belong to different clusters");
+        assert!(advice.contains("n1 has 1 record, while n2 has 0 records"), "{advice}");
+        lab.set_aside("n2");
         ["n2", "n3"].iter().for_each(|machine| lab.start_listed(machine, LIST, Some(SECRET)));
     } else {
         lab.follow("n1", &refusal, "stegcluster serve --listen");
         lab.wait("n1", STATUS, "healthy: ");
-        lab.invite(&refusal[refusal.find("To keep that").unwrap()..], &["n2", "n3"]);
+        lab.invite(&command(&refusal, "members invite"), &["n2", "n3"]);
     }
 }
 
-/// Returns the last command in `text` that has `part`. Commands stand between backticks.
+/// Returns the last command in `text` that has `part`.
 #[track_caller]
 fn command(text: &str, part: &str) -> String {
-    let mut commands = text.rsplit('`').skip(1).step_by(2);
-    let found = commands.find(|command| command.contains(part));
-    found.unwrap_or_else(|| panic!("no command with {part:?} in: {text}")).to_owned()
+    let found = commands_in(text).into_iter().rfind(|command| command.contains(part));
+    found.unwrap_or_else(|| panic!("no command with {part:?} in: {text}"))
 }
 
 /// Three machines, whose nodes run in terminals or as services.
@@ -227,11 +221,10 @@ impl Lab<'_> {
         self.machines.check(machine, &self.script(machine, script), 0, &[])
     }
 
-    /// Repeats `script` until it prints `part`. Returns its output as one line.
+    /// Repeats `script` until it prints `part`. Returns its output.
     #[track_caller]
     fn wait(&self, machine: &str, script: &str, part: &str) -> String {
-        let text = self.machines.wait_for_output(machine, &self.script(machine, script), part);
-        text.split_whitespace().join(" ")
+        self.machines.wait_for_output(machine, &self.script(machine, script), part)
     }
 
     #[track_caller]
@@ -310,19 +303,31 @@ impl Lab<'_> {
         }
     }
 
-    fn follow_set_aside(&mut self, machine: &str, advice: &str) {
+    /// Takes the steps of "A second ledger" in repair.md, and follows the hints of those that refuse.
+    fn set_aside(&mut self, machine: &str) {
         if self.is_packaged() {
-            self.follow(machine, advice, "systemctl stop");
+            let refusal = self.wait(machine, "stegcluster start-over", "for the package's node");
+            self.follow(machine, &refusal, "systemctl stop");
+            self.follow(machine, &refusal, "start-over");
         } else {
-            assert!(advice.contains("stop the node"), "{advice}");
             self.stop(machine);
+            self.run(machine, "stegcluster start-over");
         }
-        self.follow(machine, advice, "start-over");
     }
 
-    /// Runs the `members invite` of `advice` on n1, and does what it prints on the `invited` machines.
-    fn invite(&mut self, advice: &str, invited: &[&str]) {
-        let printed = self.run("n1", &command(advice, "members invite"));
+    fn log_command(&self, machine: &str) -> String {
+        let journal = format!("journalctl -u stegcluster@{machine}");
+        if self.is_packaged() { journal } else { "cat log".to_owned() }
+    }
+
+    fn invite_command(&self, machine: &str) -> String {
+        let sudo = if self.is_packaged() { "sudo " } else { "" };
+        format!("{sudo}stegcluster members invite {machine}")
+    }
+
+    /// Runs this `members invite` on n1, and does what it prints on the `invited` machines.
+    fn invite(&mut self, line: &str, invited: &[&str]) {
+        let printed = self.run("n1", line);
         let start = if self.is_packaged() { "printf" } else { "stegcluster serve --join" };
         let lines = printed.lines().map(str::trim).filter(|line| line.starts_with(start));
         for (machine, line) in invited.iter().zip_eq(lines) {

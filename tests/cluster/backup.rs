@@ -125,9 +125,9 @@ fn secret_file_of_the_nodes_seals_the_keys_only_while_it_has_their_secret() {
     let create = ["backup", "create", "--force", "--out", &file];
     expect_output(&cluster, &create, 0, &format!("also keep {secret} on n1 (fingerprint"));
     write_private(secret.as_ref(), SECRET.to_uppercase());
-    expect_output(&cluster, &create, 1, "Put the file back");
+    expect_output(&cluster, &create, 1, "put the file back");
     fs::remove_file(&secret).unwrap();
-    expect_output(&cluster, &create, 1, "Put the file back");
+    expect_output(&cluster, &create, 1, "put the file back");
     write_private(secret.as_ref(), SECRET.to_uppercase());
     let with_own = [&create[..], &["--cluster-secret-file", &secret]].concat();
     expect_output(&cluster, &with_own, 0, "sealed with a secret");

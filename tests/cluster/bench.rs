@@ -4,6 +4,7 @@ use std::process::{Child, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
+use stegcluster_fixtures::is_one_error;
 
 use crate::support::{Cluster, command};
 
@@ -85,6 +86,20 @@ fn round_trips_of_given_files_agree_with_the_report() {
 }
 
 #[test]
+fn json_report_and_exit_code_agree_that_nothing_was_stored() {
+    let mut cluster = Cluster::configured(3, &[]);
+    cluster.start(0);
+    cluster.wait_solo(0);
+    let page = cluster.dir().join("run.html");
+    let args = format!("--clients 2 --reqs 2 --max-failed 100 --json --report {}", page.display());
+    let (report, _) = wait_for_report(bench(&cluster, &args), 5);
+    assert_eq!(report["verdict"], "no_quorum", "{report:#}");
+    assert_eq!(["ok", "no_record", "failed"].map(|it| report[it].as_u64()), [0, 4, 0].map(Some));
+    let page = std::fs::read_to_string(page).unwrap();
+    assert!(page.contains("FAIL") && page.contains("none stored a record"), "{page}");
+}
+
+#[test]
 fn invalid_bench_fails_early_with_a_reason() {
     let table = [
         ("--report /nonexistent/run.html", 1, "cannot write /nonexistent/run.html"),
@@ -97,6 +112,6 @@ fn invalid_bench_fails_early_with_a_reason() {
         let output = command(&args).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{stderr}");
-        assert!(stderr.contains(expected) && stderr.lines().count() == 1, "{stderr}");
+        assert!(stderr.contains(expected) && is_one_error(&stderr), "{stderr}");
     }
 }

@@ -160,8 +160,10 @@ fn commands_report_lost_quorum_despite_unreachable_hosts() {
                 "failover-drill",
                 "bench --clients 20 --reqs 200",
             ] {
-                let parts =
-                    ["no quorum: 1 of 3 nodes responds, and 2 are needed", "Start or reconnect n"];
+                let parts = [
+                    "no quorum: 1 of 3 nodes responds, and 2 are needed",
+                    "hint: to see what is wrong with n",
+                ];
                 scope.spawn(move || {
                     machines.check(last, &format!("stegcluster {command}"), code, &parts)
                 });
@@ -179,7 +181,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.wait("n1", "stegcluster status", 5, &["waiting for"]);
         assert!(machines.stop_nodes("n1"));
         for command in ["status", "bench --clients 2 --reqs 5", "kill-leader"] {
-            let parts = ["no node runs on this host", "`stegcluster serve --local 3 --data-dir"];
+            let parts = ["no node runs on this host", "run this: stegcluster serve --local 3"];
             machines.check("n1", &format!("stegcluster {command}"), 4, &parts);
         }
         machines.check("n1", drill, 0, &["target: 3 temporary nodes", "PASS"]);
@@ -206,7 +208,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.check("n1", "stegcluster kill-leader", 0, &["writes resume"]);
         machines.check("n1", drill, 0, &["target: cluster", "PASS", "on 4 nodes"]);
         machines.check("n1", "stegcluster kill-leader", 0, &["writes resume"]);
-        machines.check("n1", drill, 1, &["--allow-outage"]);
+        machines.check("n1", drill, 1, &["would lose its quorum", "hint: to start n"]);
         machines.check("n1", &format!("{drill} --allow-outage"), 0, &["PASS", "on 3 nodes"]);
         machines.check(
             "n1",
@@ -239,8 +241,8 @@ fn bench_on_a_solo_node_embeds_but_cannot_commit() {
         machines.start_listed_node("n1");
         machines.wait("n1", "stegcluster status", 5, &["solo"]);
         let bench = |mode| format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
-        machines.check("n1", &bench("commit"), 5, &["ok 0, failed", "1 of 3 nodes responds"]);
-        machines.check("n1", &bench("embed"), 0, &["ok 4, failed 0", "4 embeds made no record"]);
+        machines.check("n1", &bench("commit"), 5, &["FAIL: no quorum", "1 of 3 nodes responds"]);
+        machines.check("n1", &bench("embed"), 5, &["all 4 requests were served, but none stored"]);
     });
 }
 
@@ -325,7 +327,7 @@ fn machine_keeps_one_ledger_until_it_starts_over() {
         assert_eq!(ledger_of(machines, init), second);
         machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
         machines.check("n1", "test -f .local/share/stegcluster/node.old-*/identity.json", 0, &[]);
-        machines.check_refused("n1", "stegcluster serve", init);
+        machines.check_refused("n1", "stegcluster serve", "add --init for a single node");
         assert_ne!(ledger_of(machines, init), second);
     });
 }

@@ -31,8 +31,7 @@ fn assert_refuses_to_start(cluster: &mut Cluster) {
         cluster.start(0);
         assert_eq!(cluster.wait_exit(0), Some(8));
         let log = &cluster.nodes[0].log()[logged..];
-        let steps = ["start-over", "stegcluster init", "backup restore", "--accept-corruption"];
-        for part in steps.into_iter().chain(["corrupt or lost", LOSS_WARNING]) {
+        for part in ["corrupt or lost", "restore a backup", "\"Corrupt data\" in repair.md"] {
             assert!(log.contains(part), "{part}: {log}");
         }
     }
@@ -206,7 +205,7 @@ fn single_node_serves_all_records_or_exits_whichever_file_is_deleted_or_truncate
                 cluster.kill(0);
             } else {
                 let log = &cluster.nodes[0].log()[logged..];
-                assert!(log.contains("backup restore"), "{}: {log}", path.display());
+                assert!(log.contains("\"Corrupt data\" in repair.md"), "{}: {log}", path.display());
             }
         }
     }

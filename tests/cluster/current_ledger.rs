@@ -117,7 +117,7 @@ fn stopped_member_stays_current_while_status_serves_another_cluster() {
         machines.check("n1", MARK, 0, &[]);
         assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
         serve(machines, "--local 2 --data-dir kept");
-        machines.check("n1", FORGET, 4, &["To start n1"]);
+        machines.check("n1", FORGET, 4, &["to start n1"]);
         let status = machines.wait("n1", "stegcluster status", 0, &[]);
         assert!(status.lines().next().unwrap().contains("not your current ledger"), "{status}");
         let named = format!("STEGCLUSTER_DATA_DIR=kept {FORGET}");

@@ -92,7 +92,7 @@ fn repeated_run_makes_only_the_missing_copies() {
     office.expect(
         &format!("{swap}; {MARK}"),
         1,
-        "a copy for Weber, Tom <t@x.org>; do not send it to ida",
+        "a copy for Weber, Tom <t@x.org>\nhint: do not send it to ida",
     );
     assert!(!office.expect("cat new/out/manifest.csv", 0, "Weber").contains("ida/a.png"));
 }
@@ -415,10 +415,7 @@ fn ctrl_c_says_interrupted() {
     input.write_all(&[0; 1 << 20]).unwrap();
     kill_process(Pid::from_child(&capacity), Signal::INT).unwrap();
     let output = capacity.wait_with_output().unwrap();
-    assert_eq!(
-        (output.status.code(), &*output.stderr),
-        (Some(130), &b"stegcluster: interrupted\n"[..])
-    );
+    assert_eq!((output.status.code(), &*output.stderr), (Some(130), &b"error: interrupted\n"[..]));
 }
 
 #[test]

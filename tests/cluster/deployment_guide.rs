@@ -75,7 +75,12 @@ fn kill_leader_under_load(machines: &mut Machines) -> &'static str {
         "won election and became LEADER for term",
     ]);
     machines.join_background();
-    let report = machines.check(first, "cat bench.txt", 0, &["ok 4000, failed 0 ", "leads from"]);
+    let report = machines.check(
+        first,
+        "cat bench.txt",
+        0,
+        &["PASS: all 4000 requests succeeded", "leads from"],
+    );
     assert!(["\nn1 ", "\nn2 ", "\nn3 "].iter().all(|row| report.contains(row)), "{report}");
     old
 }
@@ -176,7 +181,7 @@ fn restart_of_each_running_machine_fails_no_request() {
         }
         wait_for_load(machines, "n3");
         machines.interrupt_background();
-        machines.check("n4", "cat bench.txt", 0, &["failed 0 ", "unknown 0", "leads from"]);
+        machines.check("n4", "cat bench.txt", 0, &["requests succeeded", "leads from"]);
 
         // `stop` also takes the leader, which first hands over.
         let leader = machines.leader();

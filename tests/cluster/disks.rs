@@ -351,9 +351,8 @@ fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
         .collect();
     (0..3).for_each(|index| cluster.start(index));
     for node in &cluster.nodes[..2] {
-        let waits = poll(TIMEOUT, || {
-            node.log().contains("as soon as the other members have a quorum").then_some(())
-        });
+        let waits =
+            poll(TIMEOUT, || node.log().contains("once the others have a quorum").then_some(()));
         assert!(waits.is_some(), "{}", node.log());
         assert!(node.client.status().is_none(), "a corrupt node must not serve");
     }

@@ -204,7 +204,7 @@ fn load_outlasts_the_own_node_and_a_firewall_is_named() {
         let requests = "curl -s localhost:8081/metrics | grep 'requests_total.*embed' || true";
         for flag in ["--cover photo.jpg", "--secret x", "--passphrase-file x"] {
             let bench = format!("echo x > x; stegcluster bench --clients 3 --reqs 1 {flag}");
-            machines.check("n1", &bench, 0, &[".2:8081 gets no load", "ok 3,"]);
+            machines.check("n1", &bench, 0, &["n2 got no load", "all 3 requests succeeded"]);
         }
         assert_eq!(["n2", "n3"].map(|machine| machines.check(machine, requests, 0, &[])), ["", ""]);
         machines.check("n1", requests, 0, &[" 9"]);
@@ -221,7 +221,7 @@ fn load_outlasts_the_own_node_and_a_firewall_is_named() {
         machines.kill_nodes("n1");
         wait_for_load(machines);
         machines.interrupt_background();
-        machines.check("n1", "cat bench", 0, &["failed 0 "]);
+        machines.check("n1", "cat bench", 0, &["INTERRUPTED: all"]);
 
         for machine in ["n2", "n3"] {
             machines.check(machine, "ip rule add to 10.0.0.1 dport 5001 blackhole", 0, &[]);

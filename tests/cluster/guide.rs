@@ -32,7 +32,7 @@ const LEARN_RAFT: &str = include_str!("../../docs/learn-raft.md");
 
 /// Output fragments that must match exactly, including their numbers.
 const EXACT_OUTPUT: [&str; 5] =
-    ["failed 0 ", "lost 0,", "duplicated 0", "can lose 1 more", r#""can_lose":1"#];
+    ["PASS: all", "lost 0,", "duplicated 0", "can lose 1 more", r#""can_lose":1"#];
 
 /// Masks the parts that vary between runs: ids, numbers and whitespace.
 fn masked(text: &str) -> Vec<String> {
@@ -251,7 +251,7 @@ fn four_commands() -> [String; 4] {
 fn check_load_and_drill(machines: &Machines, machine: &str) {
     let [_, status, bench, drill] = four_commands();
     machines.wait(machine, &status, 0, &["healthy: ", "can lose 1 more"]);
-    assert_no_warning(&machines.check(machine, &bench, 0, &["failed 0 "]));
+    assert_no_warning(&machines.check(machine, &bench, 0, &["PASS: all"]));
     assert_no_warning(&machines.check(machine, &drill, 0, &["PASS: 5/5", "lost 0,"]));
 }
 

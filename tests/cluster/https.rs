@@ -124,7 +124,7 @@ fn bench_and_drill_work_with_https_and_tokens() {
     wait_for_output(&cluster, &["status", &ca, &token], "can lose 1 more");
 
     let bench = ["bench", "--clients=3", "--reqs=2", "--mode=roundtrip", &ca, &token];
-    expect_output(&cluster, &bench, 0, "failed 0 ");
+    expect_output(&cluster, &bench, 0, "PASS: all");
     let drill = ["failover-drill", "--iterations=2", "--clients=4", "--json", &ca, &token];
     let output = expect(&cluster, 0, &drill);
     // The standard error follows the report.

@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::machines::{FOUNDERS, Machines, on_machines};
+use crate::machines::{FOUNDERS, Machines, commands_in, on_machines};
 use crate::netns::{address, in_netns};
 use crate::support::TIMEOUT;
 
@@ -117,15 +117,15 @@ fn grow_single_node(machines: &mut Machines) -> Vec<String> {
 
     // The user runs the first two commands that the refusal names.
     let refusal = machines.check_refused("n1", &machines.serve_line("n1"), "is a single node");
-    let commands: Vec<&str> = refusal.split('`').skip(1).step_by(2).collect();
-    machines.start_node("n1", commands[0]);
+    let commands = commands_in(&refusal);
+    machines.start_node("n1", &commands[0]);
     machines.wait_healthy("n1");
     let invitations = machines.check("n1", &format!("{} 2>/dev/null", commands[1]), 0, &[]);
     for (machine, line) in ["n2", "n3"].into_iter().zip(invitations.lines()) {
         machines.start_node(machine, line);
     }
     machines.wait_formed();
-    [commands[0]].into_iter().chain(invitations.lines()).map(str::to_owned).collect()
+    [commands[0].as_str()].into_iter().chain(invitations.lines()).map(str::to_owned).collect()
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
@@ -195,7 +195,7 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines, used: &str) {
 fn assert_stranger_gets_no_names(machines: &Machines) {
     machines.check("n2", "stegcluster mark photo.jpg --for Ida --out copies", 0, &["Ida"]);
     machines.check("n3", "stegcluster records list", 0, &["Ida"]);
-    machines.check("n3", "curl -s 10.0.0.1:8081/api/v1/records", 0, &["leave out --servers"]);
+    machines.check("n3", "curl -s 10.0.0.1:8081/api/v1/records", 0, &["without --servers"]);
     let on_stranger = |command: &str, code, part| {
         machines.check("n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, &[part])
     };
@@ -203,7 +203,7 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
     let refused = on_stranger("mark photo.jpg --for Ida", 1, "--open");
     assert!(refused.contains("is not encrypted"), "{refused}");
     on_stranger("status", 0, "healthy:");
-    on_stranger("bench --clients 2 --reqs 5 --mode roundtrip", 0, "failed 0 ");
+    on_stranger("bench --clients 2 --reqs 5 --mode roundtrip", 0, "PASS: all");
     machines.check(
         "n4",
         "curl -s -X POST 10.0.0.1:8081/api/commit",
@@ -245,7 +245,7 @@ fn three_laptops_join_with_four_commands_and_keep_strangers_out() {
             // A healthy join advises no repair.
             machines.check(machine, "grep -E 'WARN .*(firewall|members remove)' log", 1, &[]);
         }
-        machines.check("n2", "stegcluster bench --clients 20 --reqs 20", 0, &["failed 0 "]);
+        machines.check("n2", "stegcluster bench --clients 20 --reqs 20", 0, &["PASS: all"]);
         machines.check("n3", "stegcluster failover-drill --iterations 5", 0, &["PASS: 5/5"]);
         machines.wait_formed();
         assert_only_a_valid_invitation_admits(machines, &lines[0]);
@@ -292,7 +292,7 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
         machines.set_address(machine, &format!("10.232.7.{number}0"));
     }
     machines.start_node("n2", &lines[1]);
-    let advice = machines.advice("n2", "stegcluster status", "serve --join");
+    let advice = machines.advice("n2", "stegcluster status", "serve --restart --join");
     machines.start_node("n1", &advice);
     machines.start_node("n3", &advice);
     machines.wait_formed();
@@ -309,7 +309,7 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
 
     assert!(machines.stop_nodes("n2"));
     machines.check("n2", &format!("rm -r {NODE_DIR}"), 0, &[]);
-    machines.wait_for_output("n2", "stegcluster status", "The data of n2 is gone");
+    machines.wait_for_output("n2", "stegcluster status", "the data of n2 is gone");
     let advice = machines.advice("n2", "stegcluster serve", "members invite");
     paste_invitation(machines, &advice, "n3", "n2");
     machines.wait_formed();
@@ -335,8 +335,8 @@ fn sudo_neither_begins_a_second_ledger_nor_claims_to_start_over() {
 
         let sudo = "env HOME=$PWD/root SUDO_USER=anna stegcluster";
         machines.check("n1", "mkdir root", 0, &[]);
-        machines.check_refused("n1", &format!("{sudo} serve"), "Leave out sudo");
-        machines.check("n1", &format!("{sudo} start-over"), 1, &["Leave out sudo"]);
+        machines.check_refused("n1", &format!("{sudo} serve"), "leave out sudo");
+        machines.check("n1", &format!("{sudo} start-over"), 1, &["leave out sudo"]);
         assert_eq!(machines.check("n1", "ls -A root", 0, &[]), "");
 
         machines.start_node("n1", "stegcluster serve");
@@ -442,10 +442,9 @@ fn two_members_need_both_disks_and_a_recovery_admits_no_guest(machines: &mut Mac
     invite(machines, "n4");
     machines.kill_nodes("n2");
     machines.check("n1", "stegcluster mark photo.jpg --for Tom", 5, &["quorum"]);
-    let advice = machines.advice("n1", "stegcluster status", "recover");
 
     assert!(machines.stop_nodes("n1"));
-    machines.check("n1", &format!("{advice} --majority-is-lost"), 0, &["is the only member"]);
+    machines.check("n1", "stegcluster recover --majority-is-lost", 0, &["is the only member"]);
     machines.start_node("n1", &lines[0]);
     machines.wait_for_output("n1", "stegcluster records list", "Ida");
 
@@ -479,10 +478,9 @@ fn laptop_that_was_restored_from_before_the_invitations_does_not_lead() {
             cause,
         );
 
-        let [start_over, invite] =
-            ["start-over", "members invite"].map(|it| machines.advice("n1", line, it));
-        machines.check("n1", &start_over, 0, &["node.old-"]);
-        paste_invitation(machines, &invite, "n2", "n1");
+        machines.check_refused("n1", line, "\"A node with old data\" in repair.md");
+        machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
+        paste_invitation(machines, "stegcluster members invite n1", "n2", "n1");
         machines.wait_formed();
         machines.check("n1", "stegcluster records list", 0, &["Ida"]);
 
@@ -508,12 +506,13 @@ fn one_command_leads_from_a_trial_to_three_laptops() {
         machines.start_node("n2", "stegcluster serve --init");
         machines.wait_healthy("n2");
         stop_founders(machines);
-        for (machine, cause) in [("n1", "another cluster"), ("n2", "is a single node")] {
-            let line = format!("stegcluster serve --id {machine} {PEERS}");
-            machines.check_refused(machine, &line, cause);
-            let advice = machines.advice(machine, &line, "start-over");
+        let line = |machine| format!("stegcluster serve --id {machine} {PEERS}");
+        machines.check_refused("n1", &line("n1"), "another cluster");
+        machines.check_refused("n2", &line("n2"), "\"Leave a cluster\" in repair.md");
+        let advice = machines.advice("n1", &line("n1"), "start-over");
+        for machine in ["n1", "n2"] {
             machines.check(machine, &advice, 0, &["node.old-"]);
-            machines.start_node(machine, &line);
+            machines.start_node(machine, &line(machine));
         }
         machines.start_node(
             "n3",
@@ -563,7 +562,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         assert!(machines.transcript("n1", tokens).text.trim().starts_with("3 "));
         machines.check("n1", "grep -rFf tmp/*/n1/admin.token --include='*log' .", 1, &[]);
         let mark = "stegcluster mark photo.jpg --for press --out - 2>&1 >/dev/null";
-        machines.check("n1", mark, 1, &["serve --init"]);
+        machines.check("n1", mark, 1, &["add --init to `mark`"]);
         machines.check("n1", "stegcluster status", 0, &["anybody who reaches the client port"]);
         assert!(machines.stop_nodes("n1"));
         assert_eq!(machines.transcript("n1", files).text, "");
@@ -620,9 +619,7 @@ fn wrong_id_and_an_isolating_hotspot_are_named() {
         for index in [0, 1] {
             machines.lan().set_link(index, "down");
         }
-        for script in ["cat log", "stegcluster status"] {
-            machines.wait_for_output("n3", script, "isolates its clients");
-        }
+        machines.wait_for_output("n3", "stegcluster status", "the hotspot (AP isolation)");
         machines.set_address("n3", &address(21));
         let fact = format!("the address {}, but this machine has {}", address(2), address(21));
         for script in ["cat log", "stegcluster status"] {
@@ -641,16 +638,16 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
         };
         let assert_no_start = |machines: &Machines, machine: &str, cause: &str| {
             let text = machines.wait_for_output(machine, "stegcluster status", cause);
-            assert!(!text.contains("To start") && !text.contains("DOWN"), "{text}");
+            assert!(!text.contains("to start") && !text.contains("DOWN"), "{text}");
         };
-        let blocked = "n3 runs, but no other node reaches its Raft port. First let TCP port 5001";
+        let blocked = "n3 runs, but no other node reaches its Raft port hint: let TCP port 5001";
         firewall(machines, "add", 5001);
         for id in FOUNDERS {
             machines.start_node(id, &format!("stegcluster serve --id {id} {PEERS}"));
         }
         for machine in ["n1", "n3"] {
             assert_no_start(machines, machine, "n3 runs, but no other node reaches its Raft port");
-            assert_no_start(machines, machine, "If the addresses are right, let TCP port 5001");
+            assert_no_start(machines, machine, "If they are right, let TCP port 5001");
         }
         firewall(machines, "del", 5001);
         machines.wait_formed();
@@ -659,19 +656,15 @@ fn status_tells_a_blocked_node_from_a_silent_a_frozen_and_a_stopped_one() {
         assert_no_start(machines, "n1", blocked);
         assert_no_start(machines, "n3", blocked);
         firewall(machines, "add", 8081);
-        assert_no_start(
-            machines,
-            "n1",
-            "n3 is silent on both ports (for clients and for Raft), so it is unknown whether it runs",
-        );
+        assert_no_start(machines, "n1", "n3 is silent: its machine may be off");
         firewall(machines, "del", 8081);
         firewall(machines, "del", 5001);
 
         let signal = |name: &str| format!("kill -{name} $(cat {NODE_DIR}/LOCK)");
         machines.check("n3", &signal("STOP"), 0, &[]);
         assert_no_start(machines, "n1", "n3 is frozen");
-        machines.wait_for_output("n3", "stegcluster status", "Its process exists");
+        machines.wait_for_output("n3", "stegcluster status", "its process exists");
         machines.kill_nodes("n3");
-        machines.wait("n1", "stegcluster status", 3, &["n3 is down", "To start it"]);
+        machines.wait("n1", "stegcluster status", 3, &["n3 is down", "to start it"]);
     });
 }

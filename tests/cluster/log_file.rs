@@ -49,7 +49,7 @@ fn node_serves_and_stops_while_its_log_file_hangs() {
         let script = format!(
             "mkfifo stuck; mv stuck {LOG}; stegcluster bench --mode commit --clients 4 --reqs 1500"
         );
-        machines.check("n1", &script, 0, &["failed 0 "]);
+        machines.check("n1", &script, 0, &["all 6000 requests succeeded"]);
         assert!(machines.stop_nodes("n1"));
     });
 }

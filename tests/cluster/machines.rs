@@ -234,9 +234,8 @@ impl Machines {
     pub fn advice(&self, machine: &str, line: &str, subcommand: &str) -> String {
         let start = format!("stegcluster {subcommand}");
         let line = format!("timeout {} {line}", TIMEOUT.as_secs());
-        let text = self.wait_for_output(machine, &line, &format!("`{start}"));
-        let text = text.split_whitespace().join(" ");
-        text.split('`').find(|part| part.starts_with(&start)).unwrap().to_owned()
+        let text = self.wait_for_output(machine, &line, &start);
+        commands_in(&text).into_iter().find(|command| command.starts_with(&start)).expect(&text)
     }
 
     /// Like [`Self::check`], but repeats `script` until it gives the expected result.
@@ -279,7 +278,7 @@ impl Machines {
     #[track_caller]
     pub fn wait_formed(&self) {
         for machine in FOUNDERS {
-            self.wait(machine, "stegcluster status", 0, &["healthy: ", "can lose 1 more"]);
+            self.wait(machine, "stegcluster status --wait 10s", 0, &["can lose 1 more"]);
         }
     }
 
@@ -378,4 +377,14 @@ impl Drop for Machines {
             let _ = child.wait();
         }
     }
+}
+
+/// Returns the commands of the hints in `text`, which have lines of their own, and those of a log,
+/// which stand between backticks.
+pub fn commands_in(text: &str) -> Vec<String> {
+    let of_line = |line: &str| match line.strip_prefix("  ") {
+        Some(command) => vec![command.to_owned()],
+        None => line.split('`').skip(1).step_by(2).map(str::to_owned).collect(),
+    };
+    text.lines().flat_map(of_line).collect()
 }

@@ -103,5 +103,6 @@ mod support;
 mod test_runs;
 mod timelines;
 mod tokens;
+mod transcripts;
 mod upgrade;
 mod watermarks;

@@ -22,7 +22,7 @@ fn assert_refused(cluster: &Cluster, index: usize, cause: &str) {
     };
     cluster.wait(cause, |_| client.status().filter(|it| it.warnings.iter().any(is_refusal)));
     cluster.wait_solo(index);
-    assert_records_need_a_quorum(cluster, index, "Another node refuses connections from this node");
+    assert_records_need_a_quorum(cluster, index, "another node refuses this one");
     assert_eq!(client.get("/readyz").unwrap().status, 503);
 }
 
@@ -128,7 +128,7 @@ fn wiped_nodes_without_the_secret_are_refused_even_without_a_leader() {
         cluster.start(index);
         assert_eq!(cluster.wait_exit(index), Some(2));
         let log = cluster.nodes[index].log();
-        let advice = format!("`stegcluster members invite n{}`", index + 1);
+        let advice = format!("\n  stegcluster members invite n{}\n", index + 1);
         assert!(log.matches(&advice).count() == 1 && !log.contains("does not know"), "{log}");
     }
 }

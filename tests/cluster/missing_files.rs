@@ -63,7 +63,7 @@ fn leader_whose_directory_is_replaced_by_an_older_copy_resigns_and_rejoins() {
     wait_missing(&cluster, old);
     let status = follower.status().unwrap();
     assert_eq!((status.healthy, status.can_lose), (false, 0), "{status:?}");
-    cluster.wait_for_log(old, "Do not stop or restart it yet");
+    cluster.wait_for_log(old, "do not stop it yet");
 
     assert_eq!(cluster.terminate(old), Some(0));
     cluster.wipe(old);

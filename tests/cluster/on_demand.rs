@@ -131,7 +131,7 @@ fn ledger_begins_only_after_a_yes_or_with_init_and_then_grows_to_a_cluster() {
         }
         for command in ["trace photo.jpg", "records list", "keys rotate", "backup create -o b"] {
             let line = format!("echo y | script -qec 'stegcluster {command}' /dev/null");
-            assert_starts_nothing(machines, &line, 4, &["no node runs", "backup restore FILE"]);
+            assert_starts_nothing(machines, &line, 4, &["no node runs", "No ledger is found"]);
         }
         machines.check("n1", "echo 'init: true' > node.yaml", 0, &[]);
         assert_starts_nothing(machines, &format!("{MARK} --config node.yaml"), 4, &["--init"]);
@@ -186,7 +186,7 @@ fn no_ledger_begins_beside_the_current_one() {
         machines.check("n1", &line, 0, &["1 already there"]);
         machines.check("n1", &format!("mv {NODE_DIR} moved"), 0, &[]);
         for line in [MARK, &format!("{MARK} --init"), restore] {
-            assert_starts_nothing(machines, line, 4, &["data of n1 is gone", "start-over"]);
+            assert_starts_nothing(machines, line, 4, &["data of n1 is gone", "No ledger is found"]);
         }
         machines.check("n1", &format!("stegcluster use moved; {TRACE}"), 0, &["made for Ida"]);
     });
@@ -209,16 +209,16 @@ fn member_of_a_cluster_is_never_started() {
                 assert_starts_nothing(machines, line, 4, &[cause]);
             }
         };
-        assert_refused("To start n1, run `stegcluster serve`");
+        assert_refused("to start n1, run this: stegcluster serve");
         // Only the directory knows of the peer.
         machines.check("n1", &format!("mv {STATE_DIR} memory"), 0, &[]);
-        assert_refused("To start n1, run `stegcluster serve`");
+        assert_refused("to start n1, run this: stegcluster serve");
         // Only the machine's memory knows of it.
         let restore = format!("mv memory {STATE_DIR}; rm -r {NODE_DIR}; mv alone {NODE_DIR}");
         machines.check("n1", &restore, 0, &[]);
-        assert_refused("To start n1, run `stegcluster serve`");
+        assert_refused("to start n1, run this: stegcluster serve");
         machines.check("n1", &format!("rm -r {NODE_DIR}"), 0, &[]);
-        assert_refused("The data of n1 is gone");
+        assert_refused("the data of n1 is gone");
     });
 }
 
@@ -237,7 +237,7 @@ fn protected_node_and_named_servers_start_nothing() {
         ] {
             leave_ledger(machines, flag);
             for prefix in ["", variable, "STEGCLUSTER_ALLOW_LESS_PROTECTION=true"] {
-                assert_starts_nothing(machines, &format!("{prefix} {MARK}"), 4, &["To start n1"]);
+                assert_starts_nothing(machines, &format!("{prefix} {MARK}"), 4, &["to start n1"]);
             }
             machines.check("n1", "stegcluster start-over", 0, &[]);
         }
@@ -270,7 +270,7 @@ fn node_of_the_package_is_left_to_systemd() {
             ("serve --restart --data-dir /var/lib/stegcluster/n1", "restart"),
             ("serve --restart --config /etc/stegcluster/cluster.yaml", "restart"),
         ] {
-            let advice = format!("`sudo systemctl {verb} stegcluster@n1`");
+            let advice = format!(": sudo systemctl {verb} stegcluster@n1");
             machines.check(
                 "n1",
                 &in_system(&format!("timeout 60 stegcluster {command}")),

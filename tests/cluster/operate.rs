@@ -33,7 +33,10 @@ fn form_cluster(machines: &mut Machines) {
         let line = format!("stegcluster serve --id {machine} --peers {NODE_LIST}");
         machines.start_node(machine, &line);
     }
-    machines.wait_formed();
+    // The nodes may run the previous release, which has no `status --wait`.
+    for machine in FOUNDERS {
+        machines.wait(machine, "stegcluster status", 0, &["healthy: ", "can lose 1 more"]);
+    }
 }
 
 fn stop_cluster(machines: &mut Machines) {
@@ -166,6 +169,8 @@ fn embed_until(stop: &StopSignal) -> Vec<RecordId> {
 #[allow(clippy::print_stderr, reason = "`make release` shows these lines")]
 fn replace_binaries(machines: &mut Machines, binary: &str) -> Vec<(&'static str, String)> {
     let [script, wait] = scripts("Upgrade");
+    let can_wait = machines.transcript("n1", &format!("'{binary}' status --help")).has("--wait");
+    let wait = if can_wait { wait } else { wait.replace(" --wait", "") };
     let (install, serve) = split_last_line(&script);
     let version = machines.check("n1", &format!("'{binary}' --version"), 0, &[]);
     let version = version.split_whitespace().nth(1).unwrap();

@@ -13,7 +13,12 @@ fn commands_about_copies_pass_by_a_trial() {
         machines.wait_healthy("n1");
         machines.start_node("n1", "stegcluster serve --local 3 >>log");
         machines.wait_for_output("n1", "cat log", "http://127.0.0.1:8081/");
-        machines.check("n1", &format!("{MARK} --servers 127.0.0.1:8081"), 1, &["serve --init"]);
+        machines.check(
+            "n1",
+            &format!("{MARK} --servers 127.0.0.1:8081"),
+            1,
+            &["add --init to `mark`"],
+        );
         machines.check("n1", MARK, 0, &[]);
         machines.check("n1", "stegcluster backup create --out b.jsonl", 0, &["1 record"]);
         for command in
@@ -31,7 +36,7 @@ fn commands_about_copies_pass_by_a_trial() {
 }
 
 #[test]
-fn lost_ledger_is_replaced_only_after_the_start_over_that_names_it() {
+fn lost_ledger_is_replaced_only_after_a_start_over() {
     on_machines(1, &[], |machines| {
         machines.start_node("n1", "stegcluster serve --init");
         machines.wait_healthy("n1");
@@ -42,9 +47,8 @@ fn lost_ledger_is_replaced_only_after_the_start_over_that_names_it() {
             machines.check_refused("n1", &format!("stegcluster serve {flags}"), "none was begun");
         }
 
-        let start_over = machines.advice("n1", "stegcluster serve --init", "start-over");
-        assert!(start_over.contains("--data-dir") && start_over.contains(NODE_DIR), "{start_over}");
-        machines.check("n1", &start_over, 0, &[]);
+        machines.check_refused("n1", "stegcluster serve --init", "No ledger is found");
+        machines.check("n1", "stegcluster start-over", 0, &[NODE_DIR]);
         machines.start_node("n1", "stegcluster serve --init");
         machines.wait_healthy("n1");
         machines.check("n1", "stegcluster backup restore b.jsonl", 0, &[]);

@@ -167,7 +167,7 @@ fn every_interface_traces_a_small_leak_after_the_original_is_gone() {
     assert!(text.contains("the check for forgeries was skipped"), "{text}");
     let text = sender.run(port, "trace leak.png photo.anna.png --blind --json", 0);
     assert_eq!(text.matches(r#""code":"blind""#).count(), 2, "{text}");
-    assert_eq!(text.matches("stegcluster: --blind: ").count(), 1, "{text}");
+    assert_eq!(text.matches("warning: --blind: ").count(), 1, "{text}");
 }
 
 #[test]

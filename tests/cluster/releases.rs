@@ -269,7 +269,7 @@ fn data_directories_before_0_4_0_become_backups_with_every_record() {
         let before = contents(&dir);
         let dir_flag = format!("--data-dir={}", dir.display());
         for mode in ["--dry-run", "--majority-is-lost", "--accept-corruption"] {
-            assert_fails_with(&["recover", mode, &dir_flag], 1, "To save the ledger as a backup");
+            assert_fails_with(&["recover", mode, &dir_flag], 1, "to save the ledger as a backup");
             assert_eq!(contents(&dir), before);
         }
         // The conversion needs no peers, and a second start says the same.

@@ -63,8 +63,7 @@ fn rolled_back_node_waits_for_the_peer_that_has_its_lost_records() {
     cluster.start(2);
     cluster.wait("the restored node waits", |cluster| {
         let log = cluster.nodes[1].log();
-        (log.contains("older copy") && log.contains("as soon as the other members have a quorum"))
-            .then_some(())
+        (log.contains("older copy") && log.contains("once the others have a quorum")).then_some(())
     });
     cluster.start(0);
     cluster.wait_healthy();
@@ -155,7 +154,7 @@ fn node_with_a_slow_disk_is_unhealthy_but_not_unreachable() {
     commit_all(&[&cluster.nodes[leader].client], "stuck", 1);
     cluster.wait("the leader reports the disk", |cluster| {
         let status = cluster.nodes[leader].client.status()?;
-        let logged = cluster.nodes[leader].log().contains("the node is unhealthy");
+        let logged = cluster.nodes[leader].log().contains(&format!("{} is unhealthy", slow.name));
         (logged && status.can_lose == 0 && !status.healthy).then_some(())
     });
     assert!(!slow.log().contains(&format!("does not respond peer={}", slow.name)));

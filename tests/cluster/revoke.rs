@@ -187,9 +187,9 @@ impl Site {
     fn replace_secret(&self) {
         let new_file = |index| self.secret_file(index).with_added_extension("new");
         let fingerprint = ClusterSecret::from_bytes(NEW_SECRET.as_bytes()).unwrap().fingerprint();
-        for (index, nodes) in KEPT.into_iter().zip(["n1; none on n2", "n1, n2"]) {
+        for (index, nodes) in KEPT.into_iter().zip(["n1 and none on n2", "n1, n2"]) {
             write_private(&new_file(index), NEW_SECRET);
-            let expected = format!("new secret: {fingerprint} on {nodes}");
+            let expected = format!("new fingerprints: {fingerprint} on {nodes}");
             self.wait_status(0, &expected, |it| it.warnings.concat().contains(&expected));
         }
         for index in KEPT {

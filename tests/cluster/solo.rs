@@ -87,7 +87,7 @@ fn first_node_of_three_goes_solo_after_five_seconds_and_stores_nothing() {
     wait_only_leader(&cluster, 0);
 
     assert_no_record(&embed(&client, &[]));
-    let count = format!("{ONE_OF_THREE}; a new cluster first needs all 3");
+    let count = format!("{ONE_OF_THREE} (all 3 for a new cluster)");
     assert_records_need_a_quorum(&cluster, 0, &count);
     assert_eq!(client.record_ids(), Ok(BTreeSet::new()));
 
@@ -176,7 +176,12 @@ fn lone_node_is_the_only_leader_even_if_another_node_led_last() {
     let rows = text.lines().filter(|line| line.split_whitespace().any(|word| word == "Leader"));
     let names: Vec<&str> = rows.filter_map(|row| row.split_whitespace().next()).collect();
     assert_eq!(names, ["n1"], "{text}");
-    expect_output(&cluster, &["bench", "--mode=embed", "--clients=2", "--reqs=2"], 0, "failed 0");
+    expect_output(
+        &cluster,
+        &["bench", "--mode=embed", "--clients=2", "--reqs=2"],
+        5,
+        "all 4 requests were served",
+    );
 }
 
 /// With four nodes the quorum is three, so a follower can reach its leader and still lack a quorum.

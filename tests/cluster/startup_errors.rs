@@ -8,6 +8,8 @@ use std::process::Stdio;
 
 use tempfile::TempDir;
 
+use stegcluster_fixtures::is_one_error;
+
 use crate::admin_origin::bearer;
 use crate::support::{Cluster, EnvVar, TIMEOUT, command, free_port, poll};
 
@@ -25,11 +27,11 @@ fn run(args: &[String]) -> (Option<i32>, String) {
     (status.code(), stderr)
 }
 
-/// Asserts that the command exits with code 2 and a one-line error that contains all `parts`.
+/// Asserts that the command exits with code 2 and one error that contains all `parts`.
 pub fn assert_fails(args: &[String], parts: &[&str]) {
     let (code, stderr) = run(args);
     assert_eq!(code, Some(2), "{stderr}");
-    assert_eq!(stderr.lines().count(), 1, "{stderr}");
+    assert!(is_one_error(&stderr), "{stderr}");
     for part in parts {
         assert!(stderr.contains(part), "no {part:?} in: {stderr}");
     }

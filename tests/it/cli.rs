@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Output, Stdio};
 
-use stegcluster_fixtures::known_command;
+use stegcluster_fixtures::{is_one_error, known_command};
 
 use crate::workspace::Workspace;
 
@@ -21,12 +21,12 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// Asserts that the command exits with 2 and prints one line to stderr. Returns that line.
+/// Asserts that the command exits with 2 and prints one error to stderr. Returns that error.
 fn usage_error(args: &[&str], environment: &[(&str, &str)]) -> String {
     let output = stegcluster(args, environment);
     let text = stderr(&output);
     assert_eq!(output.status.code(), Some(2), "{args:?}: {text}");
-    assert_eq!(text.lines().count(), 1, "{args:?}: {text}");
+    assert!(is_one_error(&text), "{args:?}: {text}");
     assert_eq!(stdout(&output), "", "{args:?}");
     text.trim_end().to_owned()
 }
@@ -121,38 +121,38 @@ fn connection_flags_work_in_any_position_and_are_never_ignored() {
 }
 
 #[test]
-fn invalid_config_prints_one_line_and_exits_with_2() {
+fn invalid_config_prints_one_error_and_exits_with_2() {
     let table: &[ErrorCase] = &[
         (
             &["serve", "--listen", "8081"],
             &[],
-            "stegcluster: --listen: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
+            "error: --listen: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
         ),
         (
             &["serve", "--solo-after", "5"],
             &[],
-            "stegcluster: --solo-after: solo_after: \"5\" is not a duration, such as 5s or 1500ms, or never",
+            "error: --solo-after: solo_after: \"5\" is not a duration, such as 5s or 1500ms, or never",
         ),
         (
             &["serve"],
             &[("STEGCLUSTER_LISTEN", "8081")],
-            "stegcluster: STEGCLUSTER_LISTEN: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
+            "error: STEGCLUSTER_LISTEN: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
         ),
         (
             &["serve", "--config", "/nowhere/cluster.yaml"],
             &[],
-            "stegcluster: /nowhere/cluster.yaml: No such file or directory (os error 2); \
-             check the path given with --config or STEGCLUSTER_CONFIG",
+            "error: /nowhere/cluster.yaml: No such file or directory (os error 2)\n\
+             hint: check the path given with --config or STEGCLUSTER_CONFIG",
         ),
         (
             &["serve", "--timings", "wan", "--solo-after", "5s"],
             &[],
-            "stegcluster: --solo-after: solo_after: must be longer than 10s; otherwise nodes would enter solo mode during an ordinary election",
+            "error: --solo-after: solo_after: must be longer than 10s, because otherwise nodes would enter solo mode during an ordinary election",
         ),
         (
             &["serve"],
             &[],
-            "stegcluster: HOME is not set, so there is no default data directory; name one with --data-dir",
+            "error: HOME is not set, so there is no default data directory\nhint: name one with --data-dir",
         ),
     ];
     for (args, environment, expected) in table {
@@ -245,7 +245,7 @@ fn extracted_file_is_private_and_has_a_visible_name() {
 }
 
 #[test]
-fn address_in_use_prints_one_line_and_exits_with_2() {
+fn address_in_use_prints_one_error_and_exits_with_2() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();
@@ -254,7 +254,7 @@ fn address_in_use_prints_one_line_and_exits_with_2() {
         ["serve", "--init", "--listen", &address, "--raft-listen", "127.0.0.1:0", "--data-dir"];
     let args = [&args[..], &[path.to_str().unwrap()]].concat();
     let text = usage_error(&args, &[]);
-    let start = format!("stegcluster: cannot listen on {address}");
+    let start = format!("error: cannot listen on {address}");
     let holder = format!("by process {} (", std::process::id());
     assert_eq!(text.contains(&holder), cfg!(target_os = "linux"), "{text}");
     for part in [&start, "Address already in use", "--listen"] {
@@ -277,7 +277,7 @@ fn only_a_node_that_starts_warns_of_its_machine_and_its_settings() {
     ] {
         let output = dir.run(&format!("{serve} {flags}"));
         let text = stderr(&output);
-        assert_eq!((output.status.code(), text.lines().count()), (Some(2), 1), "{flags}: {text}");
+        assert_eq!((output.status.code(), is_one_error(&text)), (Some(2), true), "{flags}: {text}");
         assert!(text.contains(reason), "{flags}: {text}");
     }
 

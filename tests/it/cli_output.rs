@@ -80,14 +80,12 @@ fn every_command_exits_with_4_if_no_node_responds() {
 
 #[test]
 fn common_errors_match_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    fs::write(path("there.png"), "no image").unwrap();
-    fs::write(path("cluster.yaml"), "nodes:\n  n1: 10.0.0.1:8081\nnode: n1\n").unwrap();
-    let (existing, absent, yaml) = (path("there.png"), path("absent.png"), path("cluster.yaml"));
-    let taken = format!("--out={existing}");
-    let out = format!("--out={}", path("out.bin"));
-    let data = format!("--data-dir={}", path(""));
+    let workspace = Workspace::new();
+    workspace.write("there.png", "no image");
+    workspace.write("cluster.yaml", "nodes:\n  n1: 10.0.0.1:8081\nnode: n1\n");
+    workspace.write("old files/note.txt", "noon");
+    let (existing, absent) = ("there.png", "absent.png");
+    let (taken, out) = ("--out=there.png", "--out=out.bin");
     let cases: &[&[&str]] = &[
         &["statsu"],
         &["status", "--server", "x"],
@@ -96,34 +94,43 @@ fn common_errors_match_snapshot() {
         &["status", "--timeout", "5"],
         &["status", NO_SERVER],
         &["serve", "--print-config", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],
+        &["bench", "--max-failed", "200"],
+        &["bench", NO_SERVER],
+        &["failover-drill", NO_SERVER],
+        &["failover-drill", "--local", "3", "--report", "old files/absent/drill.html"],
         &["kill-leader", "--signal", "hup"],
         &["kill-leader", NO_SERVER],
         &["transfer-leader", NO_SERVER],
         &["members", "remvoe", "n2"],
         &["members", "add", "n4"],
         &["members", "remove", NO_SERVER, "n2"],
-        &["embed", &existing, &out],
-        &["embed", &existing, "--no-passphrase", &taken],
-        &["embed", &absent, "--no-passphrase", &out],
-        &["embed", &existing, &existing, &out],
-        &["embed", "--cover", &existing, &existing, "--no-passphrase", &out],
-        &["extract", &existing, &out],
-        &["extract", &absent, &out],
-        &["capacity", &existing],
-        &["backup", "restore", NO_SERVER, &existing],
-        &["backup", "create", NO_SERVER, &taken],
-        &["backup", "create", NO_SERVER, &out],
-        &["recover", &data],
+        &["embed", existing, out],
+        &["embed", existing, "--no-passphrase", taken],
+        &["embed", absent, "--no-passphrase", out],
+        &["embed", existing, existing, out],
+        &["embed", "--cover", existing, existing, "--no-passphrase", out],
+        &["extract", existing, out],
+        &["extract", absent, out],
+        &["capacity", existing],
+        &["extract", "cover.png", out],
+        &["embed", "--cover", "cover.png", "cover.png", "--no-passphrase", "--out=out.png"],
+        &["mark", "cover.png"],
+        &["mark", "cover.png", "--for", "Ida", NO_SERVER],
+        &["trace", "old files/a leak that is not there, and whose name is long.png", NO_SERVER],
+        &["records", "get", "a b", NO_SERVER],
+        &["use", "old files"],
+        &["backup", "restore", NO_SERVER, existing],
+        &["backup", "create", NO_SERVER, taken],
+        &["backup", "create", NO_SERVER, out],
+        &["recover", "--data-dir=old files"],
         &["recover"],
-        &["serve", "--config", &yaml],
+        &["serve", "--config", "cluster.yaml"],
     ];
-    let root = dir.path().to_str().unwrap();
     let mut actual = String::new();
     for args in cases {
-        let output = stegcluster(args, &[]);
-        let command = args.join(" ").replace(root, "DIR");
-        let code = output.status.code().unwrap();
-        let errors = stderr(&output).replace(root, "DIR");
+        let output = workspace.command("stegcluster").args(*args).env("COLUMNS", "80").output();
+        let (command, output) = (args.join(" "), output.unwrap());
+        let (code, errors) = (output.status.code().unwrap(), stderr(&output));
         assert!(!errors.contains("panicked"), "{command}: {errors}");
         writeln!(actual, "$ stegcluster {command}\n{errors}exit code {code}\n").unwrap();
     }

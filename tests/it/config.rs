@@ -67,7 +67,10 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
 fn invalid_file_is_reported_with_line_and_field() {
     let table = [
         ("cluster: a\n  id: b\n", "line 2: this is not valid YAML"),
-        ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
+        (
+            "cluster: a\nlisten_on: b\n",
+            "line 2: unknown key `listen_on`\nhint: the keys here are cluster, id,",
+        ),
         ("nodes:\n  n1: 10.0.0.1:x\n", "line 2: nodes.n1: \"10.0.0.1:x\" is not HOST or"),
         (
             "snapshots:\n  every_entries: none\n",
@@ -85,9 +88,9 @@ fn invalid_file_is_reported_with_line_and_field() {
         let output = serve(&["--config", file.to_str().unwrap()]);
         let text = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{yaml:?}: {text}");
-        let expected = format!("stegcluster: {} {expected}", file.display());
+        let expected = format!("error: {} {expected}", file.display());
         assert!(text.starts_with(&expected), "{yaml:?}: {text}");
-        assert_eq!(text.lines().count(), 1, "{text}");
+        assert!(stegcluster_fixtures::is_one_error(&text), "{text}");
     }
 }
 
@@ -126,7 +129,7 @@ fn file_of_the_old_system_is_translated() {
     }
     assert!(
         warnings.contains(
-            "(phase1-steg-cluster), and these sections are ignored: stego, gui, loadgen;"
+            "(phase1-steg-cluster), and these sections are ignored: stego, gui, loadgen\n"
         ),
         "{warnings}"
     );

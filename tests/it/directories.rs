@@ -53,5 +53,6 @@ fn nothing_is_overwritten_silently_or_through_a_link() {
 
 #[test]
 fn a_directory_is_refused_with_advice() {
-    Workspace::new().fails("mkdir d; $EMBED_PLAIN d --out a.png", "d is a directory; pack it");
+    Workspace::new()
+        .fails("mkdir d; $EMBED_PLAIN d --out a.png", "d is a directory\nhint: pack it");
 }

@@ -14,7 +14,7 @@ const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
 /// Each flag that several commands have, and words that its help has in all of them. A new command
 /// must use such a flag for the same purpose, or else choose another name.
-const SHARED_FLAGS: [(&str, &[&str]); 32] = [
+const SHARED_FLAGS: [(&str, &[&str]); 33] = [
     ("allow-outage", &["quorum"]),
     ("bits", &["bits per sample"]),
     ("ca", &["the CA"]),
@@ -47,6 +47,7 @@ const SHARED_FLAGS: [(&str, &[&str]); 32] = [
     ("stale", &["without a quorum"]),
     ("timeout", &["how long to wait"]),
     ("token-file", &["token"]),
+    ("wait", &["wait"]),
 ];
 /// Shared flags whose name says all.
 const GENERIC_FLAGS: [&str; 4] = ["help", "valid-for", "verbose", "yes"];
@@ -99,8 +100,11 @@ fn each_flag_has_one_meaning() {
                 errors.push(format!("--{flag} means something else in {command}"));
             }
             let values = arg.get_num_args().unwrap();
-            if values.takes_values() != uses[0].1.get_action().takes_values()
-                || values.min_values() != values.max_values()
+            // Only the time limit of `status --wait` is optional, so the bare flag works everywhere.
+            let is_optional = values.min_values() != values.max_values();
+            let needs_value = |arg: &Arg| arg.get_num_args().unwrap().min_values() > 0;
+            if needs_value(arg) != needs_value(&uses[0].1)
+                || (is_optional && (command.as_str(), flag.as_str()) != ("status", "wait"))
             {
                 errors.push(format!("--{flag} takes another number of values in {command}"));
             }

@@ -292,9 +292,12 @@ impl<'a> Draft<'a> {
         let pause_source =
             if acks_ms.is_some() { PauseSource::Probe } else { PauseSource::FirstCommit };
         if pause_source == PauseSource::Probe {
-            for pause in &pauses {
-                let resumed = Happening::WritesResume { pause_ms: pause.length_ms() };
-                self.happenings.push((pause.to_ms, resumed));
+            for (number, pause) in pauses.iter().enumerate() {
+                let pause_ms = pause.length_ms();
+                self.happenings.push(match number {
+                    0 => (pause.to_ms, Happening::WritesResume { pause_ms }),
+                    _ => (pause.from_ms, Happening::WritesPauseAgain { pause_ms }),
+                });
             }
         }
         let pause_ms = longest(pauses.iter().copied()).map(Pause::length_ms);
@@ -404,7 +407,11 @@ impl<'a> Draft<'a> {
             if let Some(&FailedProbe { failed_ms, is_refused, .. }) = probes.first() {
                 let suspicion =
                     Happening::Suspicion { node, leader, probes: probes.len(), is_refused };
-                self.happenings.push((clamp(failed_ms, window), suspicion));
+                // A node asks the others only after it has missed the leader, whatever the clocks say.
+                let polls = self.exchanges(MessageKind::SuspicionPoll, term);
+                let asked = polls.filter(|it| it.from == node && it.returned_ms >= *window.start());
+                let at_ms = asked.map(|it| it.sent_ms).fold(failed_ms, f64::min);
+                self.happenings.push((clamp(at_ms, window), suspicion));
             }
         }
         // Only the last poll of each voter led to the election.

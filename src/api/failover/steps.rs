@@ -7,17 +7,54 @@ use crate::ident::{NodeName, counted};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Happening<'a> {
     Fault(Fault<'a>),
-    Suspicion { node: &'a NodeName, leader: &'a NodeName, probes: usize, is_refused: bool },
-    Agreement { node: &'a NodeName, with: &'a NodeName, leader: &'a NodeName },
-    Transfer { from: &'a NodeName, to: &'a NodeName },
-    Candidacy { candidate: &'a NodeName, term: u64 },
-    Vote { voter: &'a NodeName, candidate: &'a NodeName, term: u64, is_granted: bool },
-    Victory { leader: &'a NodeName, term: u64 },
-    FirstCommit { leader: &'a NodeName },
-    WritesResume { pause_ms: f64 },
-    Restart { node: &'a NodeName },
-    Restoration { node: &'a NodeName },
-    CaughtUp { node: &'a NodeName },
+    Suspicion {
+        node: &'a NodeName,
+        leader: &'a NodeName,
+        probes: usize,
+        is_refused: bool,
+    },
+    Agreement {
+        node: &'a NodeName,
+        with: &'a NodeName,
+        leader: &'a NodeName,
+    },
+    Transfer {
+        from: &'a NodeName,
+        to: &'a NodeName,
+    },
+    Candidacy {
+        candidate: &'a NodeName,
+        term: u64,
+    },
+    Vote {
+        voter: &'a NodeName,
+        candidate: &'a NodeName,
+        term: u64,
+        is_granted: bool,
+    },
+    Victory {
+        leader: &'a NodeName,
+        term: u64,
+    },
+    FirstCommit {
+        leader: &'a NodeName,
+    },
+    WritesResume {
+        pause_ms: f64,
+    },
+    /// A later pause that was longer than that of the election.
+    WritesPauseAgain {
+        pause_ms: f64,
+    },
+    Restart {
+        node: &'a NodeName,
+    },
+    Restoration {
+        node: &'a NodeName,
+    },
+    CaughtUp {
+        node: &'a NodeName,
+    },
 }
 
 impl Happening<'_> {
@@ -45,7 +82,7 @@ impl Happening<'_> {
             | Self::Restart { node }
             | Self::Restoration { node }
             | Self::CaughtUp { node } => Some(node),
-            Self::WritesResume { .. } => None,
+            Self::WritesResume { .. } | Self::WritesPauseAgain { .. } => None,
         }
     }
 
@@ -62,7 +99,8 @@ impl Happening<'_> {
             | Self::Candidacy { .. }
             | Self::Vote { .. }
             | Self::Victory { .. }
-            | Self::WritesResume { .. } => None,
+            | Self::WritesResume { .. }
+            | Self::WritesPauseAgain { .. } => None,
         }
     }
 
@@ -85,6 +123,9 @@ impl Happening<'_> {
             Self::FirstCommit { leader } => format!("{leader} commits its first entry"),
             Self::WritesResume { pause_ms } => {
                 format!("writes resume after a pause of {}", format_ms(pause_ms))
+            }
+            Self::WritesPauseAgain { pause_ms } => {
+                format!("writes pause again, for {}", format_ms(pause_ms))
             }
             Self::Restart { node } => format!("{node} starts again"),
             Self::Restoration { node } => format!("the fault of {node} ends"),
@@ -128,6 +169,7 @@ impl Happening<'_> {
             Self::WritesResume { .. } => {
                 ", because a write is acknowledged only when a leader has it on a majority of the nodes".into()
             }
+            Self::WritesPauseAgain { .. } => ", which is longer than the election took".into(),
             Self::Restart { .. } => " as a follower, because only an election makes a leader".into(),
             Self::Restoration { .. } => {
                 ", and any message with a newer term makes it a follower".into()

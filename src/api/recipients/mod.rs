@@ -64,14 +64,14 @@ pub enum LineFault {
     )]
     OtherFormat,
     #[error(
-        "it is not clear which columns make the name{}. In the header, call the column with the \
+        "it is not clear which columns make the name{}; in the header, call the column with the \
          whole name \"Full name\", or call its two parts \"First name\" and \"Last name\"",
         among(.0)
     )]
     UnclearName(Vec<String>),
     #[error(
-        "it is not clear which column has the recipients' mail addresses{}. In the header, call the \
-         one to use \"Email\", or delete the others",
+        "it is not clear which column has the recipients' mail addresses{}; in the header, call \
+         the one to use \"Email\", or delete the others",
         among(.0)
     )]
     UnclearAddress(Vec<String>),

@@ -15,9 +15,8 @@ use crate::ident::RecordId;
 use crate::record::{ChainHead, Recipient, Title, WatermarkId, serialize_shown};
 
 /// What to do if the ledger does not know an original.
-pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one that was edited, \
-    rotated or exported again. For a copy made by version 0.4.0 or older, the original's metadata \
-    must be unchanged too, even a star rating or a keyword";
+pub const ORIGINAL_ADVICE: &str =
+    "use the file that was marked, and not one that was edited, rotated or exported again";
 
 /// The code of the warning that somebody has subtracted a copy from an image that names another.
 pub const COPY_SUBTRACTED: &str = "copy_subtracted";

@@ -1,5 +1,6 @@
 //! `stegcluster members`: the flags and the output of a membership change.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -16,7 +17,7 @@ use crate::exit;
 use crate::flags::duration;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
 use crate::interrupt;
-use crate::output::{self, term};
+use crate::output;
 
 /// Invite, add or remove members of the cluster
 ///
@@ -223,7 +224,7 @@ fn invite(
 
 fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
     // A terminal wraps long lines, and would not show where one ends.
-    let end = if term::columns().is_some() { "\n\n" } else { "\n" };
+    let end = if std::io::stdout().is_terminal() { "\n\n" } else { "\n" };
     invitations.iter().for_each(|invited| output::print(&format!("{}{end}", invited.command)));
     let task = match invitations {
         [_] => "run this line on the machine that you invite",

@@ -5,7 +5,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::output::term::Style;
 use anyhow::{bail, ensure};
+use console::Term;
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::advice::{NodeRef, Step};
@@ -96,16 +98,17 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns what to do with the other nodes after a recovery.
 fn other_nodes_advice() -> String {
     format!(
-        "If the cluster had other nodes, never start them with their old data. On the machine of each, \
-         {}; name its directory if that machine has other nodes. Once the recovered node runs, {}.",
+        "If the cluster had other nodes, never start them with their old data; on the machine of \
+         each, {}, with its directory if that machine has other nodes. Once the recovered node \
+         runs, {}",
         Step::SetAside(NodeRef::default()),
         Step::Invite(None)
     )
 }
 
 /// What to do after `--accept-corruption`.
-const LOSS_ADVICE: &str = "Acknowledged records may be lost. Once the node runs, add your newest backup with \
-    `stegcluster backup restore`, and repeat any recent erasure or key rotation.";
+const LOSS_ADVICE: &str = "Acknowledged records may be lost; once the node runs, add your newest backup with \
+     `stegcluster backup restore FILE`, and repeat any recent erasure or key rotation";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
@@ -131,8 +134,8 @@ fn surviving_node(args: &RecoverArgs) -> anyhow::Result<LedgerNode> {
         }
         _ => {
             let advice = package_advice(|node| Step::Recover(node, args.mode_flag()));
-            let advice = advice.unwrap_or_else(|| "Name its data directory with --data-dir".into());
-            bail!("nothing was changed: this user has no current ledger. {advice}")
+            let advice = advice.unwrap_or_else(|| "name its data directory with --data-dir".into());
+            bail!("nothing was changed: this user has no current ledger; {advice}")
         }
     }
 }
@@ -168,7 +171,7 @@ fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     if args.accept_corruption {
         let recovered = accept_corruption(dir, &backup)?;
         let report = report_recovery(&recovered, dir);
-        print_wrapped(LOSS_ADVICE);
+        output::print_message(LOSS_ADVICE, Style::Plain);
         return Ok(report);
     }
     let survivor = SurvivingNode::open(dir)?;
@@ -180,7 +183,7 @@ fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
-        print_wrapped(&other_nodes_advice());
+        output::print_message(&other_nodes_advice(), Style::Plain);
         output::print("dry run: nothing was changed\n");
         let records = survivor.summary.records;
         return Ok(RecoveryReport { recovered: false, records, backup: None });
@@ -202,15 +205,11 @@ fn report_recovery(recovered: &recover::RecoveryReport, dir: &Path) -> RecoveryR
         counted(summary.records, "record")
     ));
     let survivor = NodeRef::new(node, dir);
-    print_wrapped(&format!("To start {node}, {}.", Step::StartWithoutInvitation(survivor)));
-    print_wrapped(&other_nodes_advice());
+    let start = Step::StartWithoutInvitation(survivor);
+    output::print_message(&format!("{node} does not run yet; to start it, {start}"), Style::Plain);
+    output::print_message(&other_nodes_advice(), Style::Plain);
     let backup = Some(backup.to_string_lossy().into_owned());
     RecoveryReport { recovered: true, records: summary.records, backup }
-}
-
-fn print_wrapped(text: &str) {
-    let lines = term::wrapped(text, term::columns().unwrap_or(WIDTH), 0);
-    output::print(&(lines.join("\n") + "\n"));
 }
 
 fn describe(dir: &Path, survivor: &SurvivingNode) -> String {
@@ -256,11 +255,9 @@ fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<Peer
         let status = match client.status(&server, STATUS_TIMEOUT) {
             Ok(status) => Some(status).filter(|it| it.cluster_uuid == identity.cluster_uuid),
             Err(_) if is_listening(&server) => bail!(
-                "{} may still run: something listens at {}, but does not report a status. If the nodes \
-                 use TLS, name their CA with --ca, and give a token with --token-file. Otherwise stop \
-                 that node, repeat this command with --dry-run on both machines, and recover the one \
-                 whose log is newer. If another device has its address, leave this network until you are \
-                 done",
+                "{} may still run: something listens at {}, but does not report a status; stop \
+                 that node, or give its --ca and a --token-file. If another device has its \
+                 address, leave this network until you are done",
                 member.name,
                 server.address()
             ),
@@ -299,9 +296,9 @@ fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Resul
     let voters = voters().count();
     ensure!(
         alive_voters + usize::from(is_voter) < majority(voters),
-        "{alive_voters} of {voters} voters respond, and with this node they are a majority: start \
-         this node, and the cluster should work again. If it does not, another device may have a member's \
-         address: leave this network, and try again"
+        "{alive_voters} of {voters} voters respond, and with this node they are a majority; start \
+         this node, and the cluster should work again. If it does not, another device may have a \
+         member's address: leave this network, and try again"
     );
     let is_newer = |status: &ClusterStatus| {
         status.own().is_some_and(|own| own.last_log > survivor.summary.last_log)
@@ -325,12 +322,9 @@ fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
     }
     steps.push(format!("- make {node} the only member of a new cluster"));
     let warning = "Acknowledged records that only the lost nodes have are lost.";
-    let width = term::columns().unwrap_or(WIDTH);
+    let width = term::width(&Term::stdout());
     let mut lines = vec![String::new(), "this recovery will".to_owned()];
     steps.iter().for_each(|step| lines.extend(term::wrapped(step, width, 2)));
     lines.extend(term::wrapped(warning, width, 0));
     lines.join("\n") + "\n\n"
 }
-
-/// Output width if stdout is not a terminal.
-const WIDTH: usize = 100;

@@ -19,6 +19,7 @@ use stegcluster_config::user_dirs::UserDirs;
 use crate::choice::{for_change, situation};
 use crate::exit;
 use crate::files::EscapedPath as _;
+use crate::output::term::Style;
 use crate::{output, process};
 
 /// Move a node's data away, to begin or join another cluster
@@ -66,9 +67,9 @@ pub(super) fn package_advice(step: impl Fn(NodeRef) -> Step) -> Option<String> {
 fn advice_for(package: &Package, step: impl Fn(NodeRef) -> Step) -> String {
     let describe = |node: NodeRef| {
         let name = node.name().to_owned();
-        format!("For the package's node {name}, {}", step(node).describe(Runner::Systemd))
+        format!("for the package's node {name}, {}", step(node).describe(Runner::Systemd))
     };
-    package.nodes_or_unknown().into_iter().map(describe).join(". ")
+    package.nodes_or_unknown().into_iter().map(describe).join(", and ")
 }
 
 /// Sets the data aside, and says where it is.
@@ -126,7 +127,10 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
         && package.nodes.iter().any(has_member)
     {
         let advice = advice_for(&package, Step::SetAside);
-        output::print(&format!("The package's data stays as it is. {advice}.\n"));
+        output::print_message(
+            &format!("The package's data stays as it is; {advice}"),
+            Style::Plain,
+        );
     } else if let Current::One(ledger) = &current {
         output::print(&format!("Your current ledger is in {}.\n", ledger.dir().escaped()));
     } else if current == Current::None {
@@ -148,8 +152,8 @@ fn has_data(dirs: &[PathBuf]) -> anyhow::Result<bool> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => dir.is_symlink(),
             Err(error) => {
                 let advice = package_advice(Step::SetAside);
-                let advice = advice.as_deref().unwrap_or("Run this command as the node's user");
-                bail!("nothing was changed: cannot read {}: {error}. {advice}", dir.escaped());
+                let advice = advice.as_deref().unwrap_or("run this command as the node's user");
+                bail!("nothing was changed: cannot read {}: {error}; {advice}", dir.escaped());
             }
         };
     }
@@ -159,8 +163,8 @@ fn has_data(dirs: &[PathBuf]) -> anyhow::Result<bool> {
 /// Says that there is nothing to set aside, and where the user's node may be.
 fn no_node_advice(named: Option<&Path>, user: &UserDirs) -> String {
     let fact = match named {
-        Some(dir) if dir.exists() => format!("{} has no node; check --data-dir", dir.escaped()),
-        Some(dir) => format!("{} does not exist; check --data-dir", dir.escaped()),
+        Some(dir) if dir.exists() => format!("{} has no node", dir.escaped()),
+        Some(dir) => format!("{} does not exist", dir.escaped()),
         None => "this user has no node".to_owned(),
     };
     let is_hidden_by_sudo = user.is_sudo && named.is_none();
@@ -168,10 +172,12 @@ fn no_node_advice(named: Option<&Path>, user: &UserDirs) -> String {
         Some(advice) if is_hidden_by_sudo => WayBack::with_sudo_hint(&advice),
         Some(advice) => advice,
         None if is_hidden_by_sudo => WayBack::LeaveOutSudo(None).describe(Runner::Terminal),
-        None if named.is_some() => return fact,
-        None => "A node with another data directory needs --data-dir. Otherwise this machine can \
-                 already begin a new ledger, or join a cluster"
-            .to_owned(),
+        None if named.is_some() => "check --data-dir".to_owned(),
+        None => {
+            "name any other data directory with --data-dir. Otherwise this machine can already \
+             begin a new ledger, or join a cluster"
+                .to_owned()
+        }
     };
-    format!("{fact}. {advice}")
+    format!("{fact}; {advice}")
 }

@@ -15,10 +15,12 @@ use stegcluster_ops::client::{
     Client, ClientError, Interrupt, RetryPolicy, Servers, StopSignal, TestRun,
 };
 use stegcluster_ops::discovery::Cluster;
+use stegcluster_ops::discovery::{DiscoveryError, STATUS_TIMEOUT};
+use stegcluster_ops::load::meter::FAILED_PERCENT_MAX;
 use stegcluster_ops::load::meter::LoadStats;
 use stegcluster_ops::load::{
     self, BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, Pacing, Secret,
-    TestData,
+    TestData, Verdict,
 };
 use stegcluster_types::Method;
 
@@ -65,9 +67,11 @@ const TEST_DATA: &str = "Test data options";
 /// In this test, each embed is done by a node, which also stores a record of it. These test records
 /// stay out of listings and backups, and are deleted afterwards.
 ///
+/// The last line is the verdict. The run passes if less than 1 % of the requests fail.
+///
 /// To store a record, a node needs a quorum: more than half of the voting nodes. After some time
-/// without a quorum, a node enters solo mode. It then embeds without a record, which counts as a
-/// success, but requests of --mode commit fail.
+/// without a quorum, a node enters solo mode. It then serves each embed, but stores no record. That
+/// is no success, and the command exits with 5.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --clients 20 --reqs 200
@@ -120,6 +124,12 @@ pub struct BenchArgs {
     /// Encrypt with the test passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
     passphrase_file: Option<PathBuf>,
+    /// Fail if this share of the requests, or more, fail or store nothing
+    #[arg(long, value_name = "PERCENT", default_value_t = FAILED_PERCENT_MAX, value_parser = parse_percent)]
+    max_failed: f64,
+    /// Also show all percentiles, the retries, and the traffic
+    #[arg(long, short)]
+    verbose: bool,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -132,20 +142,28 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     rate.ok_or_else(|| "a rate is a number of requests a second, up to 1000000".to_owned())
 }
 
+fn parse_percent(text: &str) -> Result<f64, &'static str> {
+    let percent = text.trim_end_matches('%').parse().ok();
+    percent.filter(|it: &f64| (0.0..=100.0).contains(it)).ok_or("write a number from 0 to 100")
+}
+
 /// Runs the benchmark and prints its report.
 pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let report_file = args.report.open(run_report::bench::TITLE)?;
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
-    output::emit(args.json, &report, text::render)?;
+    output::emit(args.json, &report, |report| text::render(report, args.verbose))?;
     let attempts = if args.no_retry { Attempts::One } else { Attempts::WithRetries };
     report_file.write(|| run_report::bench::html(&report, &totals.slices(), attempts))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }
-    let code =
-        if report.counts.failed > 0 || report.counts.ok == 0 { exit::NEGATIVE } else { exit::OK };
-    Ok(code)
+    Ok(match report.verdict {
+        // After Ctrl-C, `Command::run` replaces the code.
+        Verdict::Passed | Verdict::Interrupted => exit::OK,
+        Verdict::RequestsFailed => exit::NEGATIVE,
+        Verdict::NoQuorum => exit::NO_QUORUM,
+    })
 }
 
 struct Measurement {
@@ -157,24 +175,12 @@ struct Measurement {
 
 fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measurement> {
     let plan = plan(args)?;
-    let target = match args.target.local {
-        Some(nodes) => args.target.start_local(nodes, interrupt)?,
+    let (target, cluster) = match args.target.local {
+        Some(nodes) => (args.target.start_local(nodes, interrupt)?, None),
         None => {
-            let cluster = args.target.servers.cluster(Purpose::Failover)?;
-            crate::choice::name_target(&cluster, args.json);
-            cluster.status()?;
-            if !args.target.servers.names_servers() {
-                cluster.require_all_members()?;
-            }
-            for node in cluster.unreachable() {
-                let cause = if cluster.lacks_token_for(node) {
-                    "is not in --servers"
-                } else {
-                    "does not respond to this host"
-                };
-                output::eprint(&format!("{} {cause}, and gets no load", node.id));
-            }
-            Target { servers: cluster.as_own_user(loaded_members(args, &cluster)?), fleet: None }
+            let cluster = find_cluster(args)?;
+            let servers = cluster.as_own_user(loaded_members(args, &cluster)?);
+            (Target { servers, fleet: None }, Some(cluster))
         }
     };
     ensure_fd_limit(&plan, target.servers.len())?;
@@ -187,31 +193,69 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     let run = TestRun::generate();
     let client =
         load::client(target.servers.clone(), policy, interrupt.forced.clone()).with_test_run(&run);
-    in_test_run(&run, &target, || send_load(&client, &plan, interrupt, target.fleet.is_some()))
+    let send = || send_load(args, &client, &plan, interrupt);
+    let measurement = in_test_run(&run, &target, send)?;
+    if let Some(cluster) = &cluster {
+        explain_idle_members(args, cluster, &measurement.report);
+    }
+    Ok(measurement)
+}
+
+impl BenchArgs {
+    /// Returns true if the requests have something of the user's.
+    fn has_private_data(&self) -> bool {
+        self.cover.is_some() || self.secret.is_some() || self.passphrase_file.is_some()
+    }
+}
+
+/// Finds the cluster that `status` shows. Mere test data needs no node of the user's own.
+fn find_cluster(args: &BenchArgs) -> anyhow::Result<Cluster> {
+    let servers = &args.target.servers;
+    let cluster = match servers.cluster(Purpose::Failover) {
+        Err(error)
+            if !args.has_private_data()
+                && matches!(error.downcast_ref(), Some(DiscoveryError::OwnNodeDown { .. })) =>
+        {
+            servers.seeds()?.discover(STATUS_TIMEOUT)?.via_remembered_peers().ok_or(error)?
+        }
+        found => found?,
+    };
+    crate::choice::name_target(&cluster, args.json);
+    cluster.status()?;
+    if !servers.names_servers() {
+        cluster.require_all_members()?;
+    }
+    Ok(cluster)
 }
 
 /// Returns the members that get the load. The user's files go only to the trusted ones.
 fn loaded_members(args: &BenchArgs, cluster: &Cluster) -> anyhow::Result<Servers> {
-    let members = cluster.members();
-    if args.cover.is_none() && args.secret.is_none() && args.passphrase_file.is_none() {
-        return Ok(members);
+    Ok(if args.has_private_data() { cluster.trusted()? } else { cluster.members() })
+}
+
+/// Says why members have got no load. Only the responses show which ones a proxy has used.
+fn explain_idle_members(args: &BenchArgs, cluster: &Cluster, report: &BenchReport) {
+    let members = cluster.best().into_iter().flat_map(|status| &status.nodes);
+    for node in members.filter(|node| !report.per_node.contains_key(node.id.as_str())) {
+        let has_responded = cluster.unreachable().all(|it| it.id != node.id);
+        let cause = if cluster.lacks_token_for(node) {
+            "it is not in --servers"
+        } else if !has_responded {
+            "it does not respond to this host"
+        } else if args.has_private_data() {
+            "your files go only to trusted nodes; if you trust it, name it in --servers too"
+        } else {
+            continue;
+        };
+        output::warning(&format!("{} got no load, because {cause}", node.id));
     }
-    let trusted = cluster.trusted()?;
-    for server in members.iter().filter(|server| !server.is_trusted()) {
-        output::eprint(&format!(
-            "{} gets no load, because your files go only to trusted nodes; if you trust it, name it \
-             in --servers too",
-            server.address()
-        ));
-    }
-    Ok(trusted)
 }
 
 fn send_load(
+    args: &BenchArgs,
     client: &Client,
     plan: &LoadPlan,
     interrupt: &Interrupt,
-    is_local: bool,
 ) -> anyhow::Result<Measurement> {
     let monitor = LeaderMonitor::start(client);
     anyhow::ensure!(
@@ -237,7 +281,9 @@ fn send_load(
         Ok((watcher.join().expect("the monitor does not panic"), totals))
     })?;
     let interrupted = interrupt.graceful.is_triggered();
-    let report = BenchReport::new(client, plan, &totals, &monitor, interrupted, is_local);
+    let is_local = args.target.local.is_some();
+    let report =
+        BenchReport::new(client, plan, &totals, &monitor, interrupted, is_local, args.max_failed);
     Ok(Measurement { report, totals, outage: client.outage().cloned() })
 }
 

@@ -23,9 +23,12 @@ pub(super) fn show(meter: &LoadMeter, total: Option<u64>, stop: &StopSignal) {
 
 fn message(live: &LiveStats, total: Option<u64>) -> String {
     let failed = live.failed;
-    let done = live.ok + failed;
+    let done = live.ok + live.no_record + failed;
     let of_total = total.map(|total| format!(" of {total}")).unwrap_or_default();
     let mut text = format!("{} s: {done}{of_total} done, {failed} failed", live.elapsed.as_secs());
+    if live.no_record > 0 {
+        text += &format!(", {} without a record", live.no_record);
+    }
     if let Some(second) = &live.last {
         let p50 = format_ms(second.p50_ms);
         let p99 = format_ms(second.p99_ms);
@@ -49,7 +52,7 @@ mod tests {
             ..TimeBucket::default()
         };
         let elapsed = Duration::from_secs(3);
-        let live = LiveStats { ok: 99_999, failed: 1234, last: Some(last), elapsed };
+        let live = LiveStats { ok: 99_999, no_record: 0, failed: 1234, last: Some(last), elapsed };
         assert_eq!(
             message(&live, None),
             "3 s: 101233 done, 1234 failed; 12345/s, p50 123 ms, p99 12.3 s"

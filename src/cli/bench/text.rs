@@ -12,24 +12,27 @@ use crate::output::table;
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.
 const SEND_DELAY_WARN_MS: f64 = 5.0;
+/// With fewer requests, the 99th percentile is the maximum.
+const P99_REQUESTS_MIN: u64 = 100;
 /// Maximum number of leader changes to list. The JSON report has all of them.
 const LEADER_CHANGES_MAX: usize = 10;
 
-pub(super) fn render(report: &BenchReport) -> String {
-    let mut text = header(report);
-    let RequestCounts { ok, failed, unknown, retried, .. } = report.counts;
-    let percent = report.error_rate * 100.0;
-    text += &format!(
-        "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
+/// Returns the result, which ends with the verdict. `is_verbose` adds figures for specialists.
+pub(super) fn render(report: &BenchReport, is_verbose: bool) -> String {
+    let per_second = report.requests as f64 / report.duration_s.max(f64::EPSILON);
+    let mut text = format!(
+        "{} ({}) from {} in {:.1} s, {per_second:.1} a second\n",
+        counted(report.requests, "request"),
+        report.mode,
+        counted(report.clients, "client"),
+        report.duration_s,
     );
-    if let Some(caution) = report.counts.describe_no_record() {
-        text += &format!("{caution}\n");
+    text += &if is_verbose { details(report) } else { latency(report) };
+    text += &lateness(report);
+    if is_verbose || report.elections > 0 || !report.node_losses.is_empty() {
+        let gap = format_ms(report.max_gap_ms);
+        text += &format!("longest gap without a success {gap}, elections {}\n", report.elections);
     }
-    text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
-    text += &open_loop(report);
-    let gap = format_ms(report.max_gap_ms);
-    let elections = report.elections;
-    text += &format!("longest gap without a success {gap}, elections {elections}\n");
     for change in report.leader_changes.iter().take(LEADER_CHANGES_MAX) {
         let at = change.t_s;
         let leader = &change.leader;
@@ -46,30 +49,34 @@ pub(super) fn render(report: &BenchReport) -> String {
     for (failure, times) in &report.failures {
         text += &format!("failed {times} times: {failure}\n");
     }
-    text
+    text + &format!("\n{}: {}\n", report.verdict.label(), report.headline())
 }
 
-/// Describes the workload: loop type, kind of request and number of clients.
-fn title(report: &BenchReport) -> String {
-    let mode = &report.mode;
-    let clients = counted(report.clients, "client");
-    match report.rate_rps {
-        Some(rate) => format!("open loop: {mode} at {rate} a second by up to {clients}"),
-        None => format!("closed loop: {mode} by {clients}"),
-    }
+fn latency(report: &BenchReport) -> String {
+    let Percentiles { p50, p99, max, .. } = report.latency_ms;
+    let p99 = match report.requests >= P99_REQUESTS_MIN {
+        true => format!("p99 {}, ", format_ms(p99)),
+        false => String::new(),
+    };
+    format!("latency: median {}, {p99}longest {}\n", format_ms(p50), format_ms(max))
 }
 
-fn header(report: &BenchReport) -> String {
-    let from = if report.rate_rps.is_some() { "due" } else { "sent" };
-    format!(
-        "{}; latency from when a request was {from}\n{} requests in {:.1} s, {:.1} a second, {:.2} MB/s{}\n",
-        title(report),
-        report.requests,
-        report.duration_s,
-        report.throughput_rps,
+fn details(report: &BenchReport) -> String {
+    let model = match report.rate_rps {
+        Some(rate) => format!("open loop at {rate} a second; latency from when a request was due"),
+        None => "closed loop; latency from when a request was sent".to_owned(),
+    };
+    let RequestCounts { ok, no_record, failed, unknown, retried } = report.counts;
+    let mut text = format!(
+        "{model}\nok {ok}, no record {no_record}, failed {failed}, unknown {unknown}, retried \
+         {retried}, {:.2} MB/s\nlatency ms: {}\n",
         report.bytes_per_s / 1e6,
-        if report.interrupted { " (interrupted)" } else { "" },
-    )
+        percentiles(&report.latency_ms)
+    );
+    if let Some(service) = &report.service_ms {
+        text += &format!("service time ms: {}\n", percentiles(service));
+    }
+    text
 }
 
 /// Lists the percentiles in milliseconds. With their units, they would not fit on one line.
@@ -86,11 +93,10 @@ fn percentiles(all: &Percentiles) -> String {
     )
 }
 
-fn open_loop(report: &BenchReport) -> String {
-    let (Some(service), Some(delay)) = (&report.service_ms, &report.send_delay_ms) else {
-        return String::new();
-    };
-    let mut text = format!("service time ms: {}\n", percentiles(service));
+/// Says whether an open loop has missed its schedule.
+fn lateness(report: &BenchReport) -> String {
+    let Some(delay) = &report.send_delay_ms else { return String::new() };
+    let mut text = String::new();
     if let (true, Some(rate)) = (report.fell_behind, report.rate_rps) {
         let reached = report.throughput_rps;
         text += &format!(
@@ -108,21 +114,18 @@ fn open_loop(report: &BenchReport) -> String {
 }
 
 fn nodes(report: &BenchReport) -> String {
+    let has_no_record = report.counts.no_record > 0;
     let row = |(name, part): (&String, &NodeReport)| {
-        let latency = &part.latency_ms;
-        let ok = part.ok.to_string();
-        let failed = part.failed.to_string();
-        vec![
-            name.clone(),
-            ok,
-            failed,
-            format_ms(latency.p50),
-            format_ms(latency.p99),
-            format_ms(latency.max),
-        ]
+        let mut cells = vec![name.clone(), part.ok.to_string()];
+        cells.extend(has_no_record.then(|| part.no_record.to_string()));
+        cells.push(part.failed.to_string());
+        cells.extend([part.latency_ms.p50, part.latency_ms.max].map(format_ms));
+        cells
     };
-    let rows: Vec<Vec<String>> = report.per_node.iter().map(row).collect();
-    table(&["NODE", "OK", "FAILED", "P50", "P99", "MAX"], &rows)
+    let mut header = vec!["NODE", "OK"];
+    header.extend(has_no_record.then_some("NO RECORD"));
+    header.extend(["FAILED", "MEDIAN", "LONGEST"]);
+    table(&header, &report.per_node.iter().map(row).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -130,21 +133,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_counts_the_embeds_without_a_record() {
-        let mut report = BenchReport::default();
-        assert!(!render(&report).contains("no record"));
-        report.counts.no_record = 7;
-        assert!(render(&report).contains("7 embeds made no record"));
-    }
-
-    #[test]
     fn report_states_the_latency_origin() {
         let latency_ms =
             Percentiles { p50: Some(1.24), p99: Some(900.0), ..Percentiles::default() };
         let closed =
             BenchReport { mode: "embed".into(), clients: 20, latency_ms, ..Default::default() };
-        let text = render(&closed);
-        assert!(text.starts_with("closed loop: embed by 20 clients; latency from when"), "{text}");
+        assert!(!render(&closed, false).contains("loop"));
+        let text = render(&closed, true);
+        assert!(text.contains("closed loop; latency from when"), "{text}");
         assert!(text.contains("was sent\n") && !text.contains("service time ms"), "{text}");
         let open = BenchReport {
             rate_rps: Some(500.0),
@@ -152,7 +148,7 @@ mod tests {
             send_delay_ms: Some(latency_ms),
             ..closed
         };
-        let text = render(&open);
+        let text = render(&open, true);
         assert!(text.contains("was due\n") && text.contains("service time ms: p50 1.2"), "{text}");
         assert!(text.contains("sent late: p99 900 ms"), "{text}");
     }

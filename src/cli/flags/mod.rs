@@ -4,3 +4,4 @@ pub mod duration;
 pub mod environment;
 pub mod help;
 pub mod servers;
+pub mod usage;

@@ -133,11 +133,11 @@ fn token_from_variables() -> anyhow::Result<Option<Token>> {
     }
 }
 
-/// Says that requests to `server` can be read on the network. Says it once per command.
+/// Warns that requests to `server` can be read on the network, once per command.
 fn note_exposure(server: &Server) {
     static NOTED: Once = Once::new();
     NOTED.call_once(|| {
-        output::eprint(&format!(
+        output::warning(&format!(
             "the connection to {} is not encrypted; a node serves HTTPS with --tls-dir",
             server.address()
         ));
@@ -308,8 +308,8 @@ pub fn in_test_run<T>(run: &TestRun, target: &Target, work: impl FnOnce() -> T) 
         // Without a quorum, that is no news: the cluster later deletes old test records by itself.
         && !error.suggests_no_quorum()
     {
-        output::eprint(&format!(
-            "could not delete the test records ({error}); a cluster with a quorum deletes them within a minute"
+        output::warning(&format!(
+            "the test records stay for up to a minute, because they cannot be deleted now: {error}"
         ));
     }
     result

@@ -10,7 +10,9 @@ use std::sync::mpsc;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::problem::Code;
+use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
+use stegcluster_types::Warning;
 
 use super::failure;
 use crate::exit;
@@ -57,6 +59,10 @@ pub struct BatchImage {
     pub root: Option<PathBuf>,
 }
 
+/// The codes of the warnings that say nothing about the image of their response.
+const ABOUT_THE_NODE: [&str; 4] =
+    ["only_ledger", "wrong_clock", "no_reference", "reference_not_replicated"];
+
 /// The work on the image at `path`.
 pub struct Job<Input> {
     pub path: PathBuf,
@@ -71,6 +77,8 @@ enum Message {
     Result(String),
     Progress(String),
     Warning(PathBuf, String),
+    /// It holds for the whole run.
+    RunWarning(String),
 }
 
 impl Messages {
@@ -89,6 +97,16 @@ impl Messages {
         self.0.push(Message::Warning(path.to_owned(), warning.to_owned()));
     }
 
+    /// Like [`Self::warn`], for a node's warning. One about the node itself names no file.
+    pub fn pass_on(&mut self, path: &Path, warning: &Warning) {
+        let text = warning_text(warning);
+        if ABOUT_THE_NODE.contains(&warning.code.as_ref()) {
+            self.0.push(Message::RunWarning(text));
+        } else {
+            self.warn(path, &text);
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -100,6 +118,7 @@ impl Messages {
                 Message::Result(text) => output::print(&text),
                 Message::Progress(text) => output::progress(&text),
                 Message::Warning(path, warning) => output::warn(&path, &warning),
+                Message::RunWarning(warning) => output::warning(&warning),
             }
         }
     }

@@ -37,26 +37,19 @@ pub fn report(
     error: &anyhow::Error,
     as_json: bool,
 ) -> exit::Code {
-    let name = file.escaped();
-    let (prefix, json_prefix) = match cover {
-        // A `ReadError` already names its file.
-        _ if error.is::<ReadError>() => (String::new(), String::new()),
-        Some(cover) => {
-            let context = format!("with the cover {}: ", cover.escaped());
-            (format!("{name} {context}"), context)
-        }
-        None => (format!("{name}: "), String::new()),
+    let context = match cover {
+        Some(cover) if !error.is::<ReadError>() => format!("with the cover {}: ", cover.escaped()),
+        Some(_) | None => String::new(),
     };
     if as_json {
-        print_line(file, &format!("{json_prefix}{error:#}"), &code(error));
+        print_line(file, &format!("{context}{error:#}"), &code(error));
     }
+    // A `ReadError` already names its file.
+    let file = if error.is::<ReadError>() { None } else { Some(file) };
     if error.downcast_ref() == Some(&StegoError::NoPayload) {
-        let with_hint = anyhow::anyhow!(
-            "{error:#}. If this image is a marked copy, `stegcluster trace` reads its watermark"
-        );
-        return output::report(exit::from_error(error), &prefix, &with_hint);
+        return output::report(file, &anyhow::anyhow!("{error:#}. For a marked copy, use `trace`"));
     }
-    output::report(exit::from_error(error), &prefix, error)
+    output::report_after(file, &context, error)
 }
 
 /// Prints the line of JSON for an input that was left out after an outage or an interruption.

@@ -71,8 +71,8 @@ pub fn check_no_value() -> Result<()> {
     anyhow::ensure!(
         !is_flag_followed_by_word(),
         "-p takes no value, because other users of this machine could see a passphrase on the \
-         command line. Remove the word after -p, and the command asks for the passphrase. If you \
-         meant that word as an input file, check its spelling: no such file exists"
+         command line; remove the word after -p, and the command asks for the passphrase. If that \
+         word is a file, check its spelling"
     );
     Ok(())
 }
@@ -144,7 +144,7 @@ impl PassphraseSource<'_> {
         // A typo would lose the secret.
         let repeated = ask("Repeat the passphrase: ")?;
         let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
-        anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
+        anyhow::ensure!(agrees, "the passphrases differ, so nothing was embedded");
         Ok(NewPassphrase::Known(passphrase))
     }
 
@@ -176,8 +176,8 @@ fn read_for_embedding(file: &Path) -> Result<Passphrase> {
     output::warn(
         file,
         &format!(
-            "{reason}, so the whole file is the key. The receiver needs this same file for `extract \
-         --passphrase-file`"
+            "{reason}, so the whole file is the key; the receiver needs this same file for \
+             `extract --passphrase-file`"
         ),
     );
     Ok(passphrase)

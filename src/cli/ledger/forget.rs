@@ -68,8 +68,8 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     if !response.namesakes.is_empty() {
         let choices = response.namesakes.iter().map(|it| format!("\n  --for {}", shell_word(it)));
         anyhow::bail!(
-            "nothing was erased, because {} is the name of several people. Repeat the command with \
-             one of these:{}",
+            "nothing was erased, because {} is the name of several people; repeat the command \
+             with one of these:{}",
             request.recipient,
             choices.format("")
         );
@@ -90,14 +90,13 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
             shell_word(erased.as_str())
         )),
     }
+    // By the next attempt, the plain name may select a namesake.
+    let selector = response.erased.as_ref().map(Recipient::selector);
+    let with = selector.map(|it| format!(" with --for {}", shell_word(&it))).unwrap_or_default();
     for (node, reason) in &response.unconfirmed {
-        output::error(&format!("{node} may still have the name: it {reason}"));
-    }
-    if !response.unconfirmed.is_empty() {
-        // By then, the plain name may select a namesake.
-        let selector = response.erased.as_ref().map(Recipient::selector);
-        let with = selector.map(|it| format!(" with --for {}", shell_word(&it)));
-        output::eprint(&format!("fix that, and repeat this command{}", with.unwrap_or_default()));
+        output::error(&format!(
+            "{node} may still have the name: it {reason}; fix that, and repeat this command{with}"
+        ));
     }
     if !response.ids_with_name.is_empty() {
         output::error(&format!(
@@ -108,10 +107,10 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     }
     if !response.similar.is_empty() {
         let more = if response.more_similar { ", and more with other spellings" } else { "" };
-        output::error(&format!(
-            "a similar title or recipient was kept: {}{more}; look at each with `stegcluster \
-             records get ID`. If it is the same person, repeat this command with that spelling. A \
-             recipient without an address is 'Name <>'",
+        output::warning(&format!(
+            "a similar title or recipient was kept: {}{more}; look at each with `records get ID`. \
+             If it is the same person, repeat this command with that spelling. A recipient \
+             without an address is 'Name <>'",
             response.similar.iter().join(", ")
         ));
     }

@@ -112,7 +112,7 @@ fn layers(args: &BeginArgs) -> Result<Layers> {
         Some(package) if layers.runner == Runner::Terminal && layers.user_dirs.is_sudo => {
             let begin = Step::Begin(package.nodes_or_unknown().swap_remove(0));
             bail!(
-                "nothing was changed. For the package's node, {}",
+                "nothing was changed; for the package's node, {}",
                 begin.describe(Runner::Systemd)
             );
         }

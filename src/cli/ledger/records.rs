@@ -58,6 +58,9 @@ enum RecordsCommand {
         /// List every matching record
         #[arg(long, conflicts_with = "limit")]
         all: bool,
+        /// Show the whole id, the node and the method of each record
+        #[arg(long, short)]
+        verbose: bool,
         #[command(flatten)]
         scan: ScanArgs,
         /// Print a line of JSON for each record
@@ -160,12 +163,12 @@ const SIMILAR_NAME_REQUESTS_MAX: usize = 50;
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let connect = || args.servers.client(Duration::from_secs(30));
     match args.action {
-        RecordsCommand::List { limit, all, scan, json } => {
+        RecordsCommand::List { limit, all, verbose, scan, json } => {
             let limit = if all { usize::MAX } else { limit };
             if json {
                 print_lines(&connect()?, &scan, limit)?;
             } else {
-                print_table(&connect()?, &scan, limit)?;
+                print_table(&connect()?, &scan, limit, verbose)?;
             }
         }
         RecordsCommand::Get { id, stale, json } => {
@@ -200,13 +203,18 @@ fn get(client: &Client, id: &RecordId, stale: bool) -> anyhow::Result<RecordView
 }
 
 /// Prints a table of up to `limit` records, and a note if there are more or none.
-fn print_table(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
+fn print_table(
+    client: &Client,
+    scan: &ScanArgs,
+    limit: usize,
+    is_verbose: bool,
+) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     let end = list(client, scan, limit, |page| {
-        rows.extend(page.iter().map(row));
+        rows.extend(page.iter().map(|view| row(view, is_verbose)));
         Ok(())
     })?;
-    output::print(&table(&rows));
+    output::print(&table(&rows, is_verbose));
     end.note(scan).inspect(|note| output::eprint(note));
     Ok(())
 }
@@ -357,11 +365,13 @@ fn json_line(record: &RecordView) -> anyhow::Result<String> {
     Ok(serde_json::to_string(&Line { record })? + "\n")
 }
 
-fn table(rows: &[Vec<String>]) -> String {
-    output::table(&["ID", "TIME", "NODE", "METHOD", "FOR", "TITLE"], rows)
+fn table(rows: &[Vec<String>], is_verbose: bool) -> String {
+    let header = ["ID", "TIME", "FOR", "TITLE", "NODE", "METHOD"];
+    output::table(if is_verbose { &header } else { &header[..4] }, rows)
 }
 
-fn row(RecordView { record, time, .. }: &RecordView) -> Vec<String> {
+/// Unless `is_verbose`, a long id has only its end, which `records get` accepts.
+fn row(RecordView { record, time, .. }: &RecordView, is_verbose: bool) -> Vec<String> {
     let (recipient, title) = match (&record.mark, &record.erasure) {
         (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
         (None, Some(Erasure { recipients, titles })) => {
@@ -371,8 +381,15 @@ fn row(RecordView { record, time, .. }: &RecordView) -> Vec<String> {
         (None, None) => ("-", "-".to_owned()),
     };
     let Record { id, node, method, .. } = record;
-    let cells = [id.as_str(), time, node.as_str(), &method.to_string(), recipient, &title];
-    cells.map(str::to_owned).into()
+    let id = match id.as_str().len().checked_sub(RecordId::SHORT_LENGTH) {
+        Some(start @ 2..) if !is_verbose => format!("…{}", &id.as_str()[start..]),
+        Some(_) | None => id.to_string(),
+    };
+    let mut cells = vec![id, time.clone(), recipient.to_owned(), title];
+    if is_verbose {
+        cells.extend([node.to_string(), method.to_string()]);
+    }
+    cells
 }
 
 fn recipient(mark: &Watermark) -> &str {
@@ -459,12 +476,13 @@ mod tests {
         let erasure = Record { method: Method::Erasure, erasure, ..record("e", "") };
         let views = [erasure, mark_record("b", "bob"), erased].map(RecordView::from);
         let expected = "\
-ID  TIME                      NODE  METHOD   FOR       TITLE
-e   1970-01-01T00:00:00.001Z  n1    erasure  -         (removed 1 name and 0 titles)
-b   1970-01-01T00:00:00.001Z  n1    mark     bob       b.jpg
-a   1970-01-01T00:00:00.001Z  n1    mark     (erased)  -
+ID  TIME                      FOR       TITLE
+e   1970-01-01T00:00:00.001Z  -         (removed 1 name and 0 titles)
+b   1970-01-01T00:00:00.001Z  bob       b.jpg
+a   1970-01-01T00:00:00.001Z  (erased)  -
 ";
-        assert_eq!(table(&views.each_ref().map(row)), expected);
+        assert_eq!(table(&views.each_ref().map(|view| row(view, false)), false), expected);
+        assert!(row(&views[1], true).ends_with(&["n1".to_owned(), "mark".to_owned()]));
         assert!(
             details(&views[0])
                 .ends_with("erasure\nerased    the recipient of watermark ca978112ca1bbdca\n")

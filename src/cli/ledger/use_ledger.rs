@@ -14,6 +14,7 @@ use stegcluster_config::user_dirs::UserDirs;
 use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;
 use crate::flags::servers::ServersArgs;
+use crate::output::term::Style;
 use crate::{exit, output};
 
 /// Print or change your current ledger
@@ -63,19 +64,19 @@ pub fn run(args: &UseArgs) -> Result<exit::Code> {
     let dir = choice.ledger.dir().escaped();
     let id = choice.ledger.cluster;
     let cluster = id.map(|id| format!(" (cluster {id})")).unwrap_or_default();
-    output::print(&match (choice.reason, &choice.way_back) {
-        (Reason::Nothing, _) => "You have no current ledger.\n".to_owned(),
+    let text = match (choice.reason, &choice.way_back) {
+        (Reason::Nothing, _) => "You have no current ledger.".to_owned(),
         (Reason::Current, Some(way_back)) if way_back.is_damage() && !choice.is_running() => {
-            let advice = way_back.describe(Runner::Terminal);
-            format!("Your current ledger was in {dir}{cluster}. {advice}.\n")
+            way_back.after(&format!("Your current ledger was in {dir}{cluster}"), Runner::Terminal)
         }
-        (Reason::Current, _) => format!("Your current ledger is in {dir}{cluster}.\n"),
-        _ => format!("Your commands use the ledger of the installed package{cluster}.\n"),
-    });
+        (Reason::Current, _) => format!("Your current ledger is in {dir}{cluster}."),
+        _ => format!("Your commands use the ledger of the installed package{cluster}."),
+    };
+    output::print_message(&text, Style::Plain);
     let overruling = ServersArgs::default().seeds()?;
     if overruling.source.is_some() || overruling.layers.given().has("data_dir") {
-        output::eprint(
-            "in this terminal, commands use what STEGCLUSTER_SERVERS, STEGCLUSTER_DATA_DIR or \
+        output::warning(
+            &"in this terminal, commands use what STEGCLUSTER_SERVERS, STEGCLUSTER_DATA_DIR or \
              STEGCLUSTER_CONFIG names instead",
         );
     }
@@ -101,7 +102,7 @@ fn make_current(dir: &Path) -> Result<()> {
             bail!("{} has no ledger; name the data directory of a node", dir.escaped())
         }
         Some(way_back @ WayBack::UnknownId(_)) if ledger.cluster.is_none() => {
-            bail!("nothing was changed. {}", way_back.describe(Runner::Terminal))
+            bail!(way_back.after("nothing was changed", Runner::Terminal))
         }
         Some(_) | None => ledger.add_local_members(),
     }

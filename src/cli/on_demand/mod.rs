@@ -83,20 +83,13 @@ impl From<InitArgs> for NewLedger {
 #[derive(Debug, thiserror::Error)]
 pub enum NoLedger {
     #[error(
-        "no node runs on this host, and it has no ledger. To begin a new one, repeat this command \
-         with --init. If you have one in a directory, {}. If your cluster runs on other machines, \
-         give their addresses with --servers. If this machine was a member and has lost its data, {}",
-        Step::Use("DIR".into()),
-        Step::Invite(None)
+        "no node runs on this host, and it has no ledger; to begin one, repeat this command with \
+         --init. If you have a ledger elsewhere, see \"No ledger is found\" in repair.md"
     )]
     Undecided,
     #[error(
-        "no node runs on this host, and it has no ledger. If you have one in a directory, {}. If your \
-         cluster runs on other machines, give their addresses with --servers. If this machine was a \
-         member and has lost its data, {}. If no machine has the ledger any more, run \
-         `stegcluster backup restore FILE` with your newest backup",
-        Step::Use("DIR".into()),
-        Step::Invite(None)
+        "no node runs on this host, and it has no ledger; name a node of your cluster with \
+         --servers, or see \"No ledger is found\" in repair.md"
     )]
     Missing,
     #[error("no ledger was begun: {0}")]
@@ -155,7 +148,7 @@ fn reach(seeds: &SeedServers, config: Option<&Path>) -> Result<Reached> {
 }
 
 /// Returns the directory of the chosen ledger, if only an on-demand node can serve it now.
-fn on_demand_dir<'a>(seeds: &SeedServers, choice: &'a Choice) -> Result<Option<&'a Path>> {
+pub fn on_demand_dir<'a>(seeds: &SeedServers, choice: &'a Choice) -> Result<Option<&'a Path>> {
     let (Some(WayBack::Start(_)), [node]) = (&choice.way_back, &choice.ledger.nodes[..]) else {
         return Ok(None);
     };
@@ -212,6 +205,7 @@ fn without_ledger(
 fn is_trial_or_nothing(found: &Result<Cluster, DiscoveryError>) -> bool {
     match found {
         Ok(cluster) => cluster.best().is_some_and(|status| status.temporary),
+        Err(DiscoveryError::NoNode(_)) => true,
         Err(DiscoveryError::Request(error)) => error.is_unreachable(),
         Err(_) => false,
     }
@@ -247,7 +241,7 @@ pub fn begin(seeds: &SeedServers, planned: &ServeConfig, config: Option<&Path>) 
     if is_new {
         output::eprint(&format!("your new ledger is in {}", dir.escaped()));
         if let Some(notice) = Current::load(&user, None).start_notice(&before, &ledger) {
-            output::eprint(&notice);
+            output::warning(&notice);
         }
     }
     Ok(cluster)
@@ -350,7 +344,7 @@ pub fn wait_for_commands(dir: &Path) {
         if has_node && !std::mem::replace(&mut is_reported, true) {
             log::release();
             tracing::warn!(
-                "another command is using the ledger in {}; this node starts when that command ends",
+                "another command is using the ledger in {}, so this node starts when that command ends",
                 dir.escaped()
             );
         }

@@ -1,18 +1,22 @@
-//! Prints results and errors of all commands: tables, JSON and one-line messages.
+//! Prints results and errors of all commands: tables, JSON, errors and warnings.
 
 pub mod destination;
+mod message;
+mod rounding;
 pub mod term;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use console::{Alignment, measure_text_width, pad_str};
+use console::{Alignment, Term, measure_text_width, pad_str};
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::record::{MarkOptions, classify_chars};
@@ -23,6 +27,8 @@ use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
 use self::destination::Content;
+use self::message::Message;
+use self::rounding::Rounding;
 use self::term::Style;
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
@@ -30,6 +36,12 @@ use crate::interrupt;
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
+
+/// The hints and the warnings that this process has printed. Each is printed once.
+static PRINTED: Mutex<BTreeSet<Vec<String>>> = Mutex::new(BTreeSet::new());
+
+/// What this command can do without a quorum, if anything. It completes the hint of such an error.
+static WITHOUT_QUORUM: OnceLock<&str> = OnceLock::new();
 
 /// How often a progress bar or a spinner is drawn again.
 const TICK: Duration = Duration::from_millis(100);
@@ -127,18 +139,75 @@ fn write_result(content: Content, text: &str) -> bool {
     above_progress_bar(|| destination::write_stdout(content, text.as_bytes()))
 }
 
-/// Prints `stegcluster: {message}` to stderr. In a node, the line follows its queued log lines.
-pub fn error(message: &dyn Display) {
-    let line = format!("stegcluster: {message}");
-    match log::stderr_queue() {
-        Some(queue) => queue.push((sanitize(&line) + "\n").as_bytes()),
-        None => eprint(&line),
-    }
+/// What a message on standard error is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    Error,
+    Warning,
+}
+
+/// Prints an error to stderr. `text` has the form that `message` describes.
+pub fn error(text: &dyn Display) {
+    print_messages(Severity::Error, None, &text.to_string());
+}
+
+/// Prints a warning about the whole run to stderr, unless it was printed before.
+pub fn warning(text: &dyn Display) {
+    print_messages(Severity::Warning, None, &text.to_string());
 }
 
 /// Prints a warning about the file at `path` to stderr.
-pub fn warn(path: &Path, warning: &str) {
-    error(&format!("{}: {warning}", path.escaped()));
+pub fn warn(path: &Path, text: &str) {
+    print_messages(Severity::Warning, Some(path), text);
+}
+
+/// In a node, the lines follow its queued log lines.
+fn print_messages(severity: Severity, file: Option<&Path>, text: &str) {
+    let (label, style) = match severity {
+        Severity::Error => ("error: ", console::Style::new().red()),
+        Severity::Warning => ("warning: ", console::Style::new().yellow()),
+    };
+    let file = file.map(|file| sanitize(&file.escaped()));
+    let width = term::width(&Term::stderr());
+    let mut shown = String::new();
+    for message in Message::parse_all(&sanitize(text)) {
+        let message = message.about(file.as_deref());
+        let cause = message.cause_lines(label, width);
+        if severity == Severity::Warning && !PRINTED.lock().insert(cause.clone()) {
+            continue;
+        }
+        shown += &coloured(&cause, label, &style);
+        let hint = message.hint_lines(width);
+        // In a batch, many files may need the same remedy.
+        if file.is_none() || PRINTED.lock().insert(hint.clone()) {
+            shown += &coloured(&hint, "hint: ", &console::Style::new().cyan());
+        }
+    }
+    match log::stderr_queue() {
+        Some(queue) => queue.push(shown.as_bytes()),
+        // An error has no other place to go.
+        None => _ = above_progress_bar(|| std::io::stderr().write_all(shown.as_bytes())),
+    }
+}
+
+/// Joins `lines`, and gives their `label` this `style` if stderr has colours.
+fn coloured(lines: &[String], label: &str, style: &console::Style) -> String {
+    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    match text.strip_prefix(label) {
+        Some(rest) => format!("{}{rest}", style.clone().bold().for_stderr().apply_to(label)),
+        None => text,
+    }
+}
+
+/// Prints a message that is a part of the result, so its cause has no label.
+pub fn print_message(text: &str, style: Style) {
+    let width = term::width(&Term::stdout());
+    for message in Message::parse_all(&sanitize(text)) {
+        for line in message.cause_lines("", width) {
+            write_result(Content::Text, &(term::styled(&line, style) + "\n"));
+        }
+        message.hint_lines(width).iter().for_each(|line| print(&format!("{line}\n")));
+    }
 }
 
 /// Prints `message` to standard error, and returns `code` as exit code.
@@ -147,20 +216,38 @@ pub fn fail(code: exit::Code, message: &dyn Display) -> exit::Code {
     code
 }
 
-/// Like [`fail`], for `error` after `prefix`. After Ctrl-C, says so instead of blaming the node for
-/// the cancelled request.
-pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Code {
-    if !interrupt::is_raised() {
-        return fail(code, &format!("{prefix}{error:#}"));
-    }
+/// Lets each later error about a missing quorum end with `alternative`.
+pub fn offer_without_quorum(alternative: &'static str) {
+    WITHOUT_QUORUM.get_or_init(|| alternative);
+}
+
+/// Prints `error`, which may be about a `file`, and returns its exit code. After Ctrl-C, says so
+/// instead of blaming the node for the cancelled request.
+pub fn report(file: Option<&Path>, error: &anyhow::Error) -> exit::Code {
+    report_after(file, "", error)
+}
+
+/// Like [`report`], with a `prefix` before the error.
+pub fn report_after(file: Option<&Path>, prefix: &str, error: &anyhow::Error) -> exit::Code {
     let is_cancelled = |it: &(dyn std::error::Error + 'static)| {
         let is_request =
             it.is::<RetryError>() || it.is::<ClientError>() || it.is::<DiscoveryError>();
         is_request || it.downcast_ref().is_some_and(interrupt::is_error)
     };
-    let causes = error.chain().take_while(|&it| !is_cancelled(it));
-    let context: String = causes.map(|it| format!("{it}: ")).collect();
-    fail(exit::INTERRUPTED, &format!("{prefix}{context}interrupted"))
+    let (code, text) = match (exit::from_error(error), WITHOUT_QUORUM.get()) {
+        _ if interrupt::is_raised() => {
+            let causes = error.chain().take_while(|&it| !is_cancelled(it));
+            let context: String = causes.map(|it| format!("{it}: ")).collect();
+            (exit::INTERRUPTED, format!("{context}interrupted"))
+        }
+        // A stale read would fail in the same way as discovery.
+        (code @ exit::NO_QUORUM, Some(alternative)) if !error.is::<DiscoveryError>() => {
+            (code, format!("{error:#}, or {alternative}"))
+        }
+        (code, _) => (code, format!("{error:#}")),
+    };
+    print_messages(Severity::Error, file, &format!("{prefix}{text}"));
+    code
 }
 
 /// Asks `question` on the terminal. Returns false if the user does not agree, or if standard input
@@ -177,7 +264,10 @@ pub fn confirm(question: &str) -> std::io::Result<bool> {
 
 /// Returns `value` as pretty-printed JSON with a trailing newline.
 fn json(value: &impl Serialize) -> anyhow::Result<String> {
-    Ok(serde_json::to_string_pretty(value)? + "\n")
+    let mut bytes = Vec::new();
+    value
+        .serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, Rounding::default()))?;
+    Ok(String::from_utf8(bytes)? + "\n")
 }
 
 /// Returns the line of JSON about one `input` of a batch, with `fields`. Its `file` is the one that
@@ -294,6 +384,12 @@ mod tests {
         let text = sanitize(&json(&name).unwrap());
         assert!(text.trim_end().bytes().all(|byte| byte.is_ascii_graphic()), "{text:?}");
         assert_eq!(serde_json::from_str::<String>(&text).unwrap(), name);
+    }
+
+    #[test]
+    fn json_has_no_needless_digits() {
+        let text = json(&[1_939.546_524_500_004_6, 0.000_123_456_7, 2.0]).unwrap();
+        assert_eq!(text, "[\n  1939.547,\n  0.0001235,\n  2.0\n]\n");
     }
 
     #[test]

@@ -4,10 +4,14 @@ use std::io::{self, IsTerminal as _};
 
 use console::{Term, measure_text_width};
 
-/// Returns the terminal width, or `None` if stdout is not a terminal. It is 80 if the terminal
-/// reports none.
-pub fn columns() -> Option<usize> {
-    io::stdout().is_terminal().then(|| Term::stdout().size().1.into())
+/// Returns the width at which text for `term` is wrapped: `COLUMNS`, or else that of the terminal.
+/// A file or a pipe has no limit.
+pub fn width(term: &Term) -> usize {
+    match std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok()) {
+        Some(columns @ 1..) => columns,
+        _ if term.is_term() => term.size().1.into(),
+        _ => usize::MAX,
+    }
 }
 
 /// Clears the screen, if stdout is a terminal.
@@ -48,9 +52,18 @@ pub fn styled(text: &str, style: Style) -> String {
 /// Word-wraps `text` to `width` columns, and indents continuation lines by `indent` spaces.
 /// Never splits a word.
 pub fn wrapped(text: &str, width: usize, indent: usize) -> Vec<String> {
+    filled(text.split_whitespace(), width, indent)
+}
+
+/// Like [`wrapped`], for `words` that may have spaces.
+pub fn filled<'a>(
+    words: impl Iterator<Item = &'a str>,
+    width: usize,
+    indent: usize,
+) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
-    for word in text.split_whitespace() {
+    for word in words {
         let used = measure_text_width(&line);
         let empty = line.trim().is_empty();
         if !empty && used + 1 + measure_text_width(word) > width {

@@ -5,6 +5,7 @@ use maud::{Html, html};
 use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
+use stegcluster_ops::load::Verdict;
 use stegcluster_ops::load::report::NodeReport;
 use stegcluster_ops::load::series::TimeBucket;
 use stegcluster_report::frame::facts;
@@ -28,12 +29,7 @@ pub enum Attempts {
 
 /// Returns the page. `slices` has the buckets of the chart.
 pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> String {
-    let failed = report.counts.failed;
-    let verdict = match (failed, report.requests) {
-        (_, 0) => "no request was completed".to_owned(),
-        (0, requests) => format!("all {requests} requests succeeded"),
-        (_, requests) => format!("{failed} of {requests} requests failed"),
-    };
+    let verdict = report.headline();
     let verdict = match report.rate_rps {
         Some(rate) if report.fell_behind => format!(
             "the cluster fell behind, with {:.1} of {rate} requests per second; {verdict}",
@@ -63,7 +59,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> 
     let events = (1..).zip(&incidents).map(event).collect();
     let page = Page {
         title: TITLE,
-        is_passed: failed == 0 && report.requests > 0 && !report.fell_behind,
+        is_passed: report.verdict == Verdict::Passed,
         verdict,
         findings,
         figures: figures(report),
@@ -76,7 +72,11 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> 
             load: describe_load(report),
         },
         criteria: vec![
-            Criterion::failed_requests(report.counts),
+            Criterion::failed_requests(
+                report.requests - report.counts.ok,
+                report.counts,
+                report.max_failed_percent,
+            ),
             Criterion::elections(
                 &report
                     .leader_changes
@@ -85,8 +85,8 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> 
                     .collect_vec(),
             ),
         ],
-        criteria_note: "These criteria are only for your information. They change neither the \
-            verdict nor the exit code.",
+        criteria_note: "The first criterion decides the verdict, unless the quorum was missing. The second \
+             is only for your information.",
         chart: Chart { buckets: slices, rate_rps: report.rate_rps, events },
         results: html! { (incident_table(&incidents)) (nodes(report)) },
         details: details(report, attempts),
@@ -218,10 +218,18 @@ fn details(report: &BenchReport, attempts: Attempts) -> Html {
 fn nodes(report: &BenchReport) -> Html {
     let row = |(name, node): (&String, &NodeReport)| {
         let latency = &node.latency_ms;
-        let counts = [name.clone(), node.ok.to_string(), node.failed.to_string()];
+        let counts = [
+            name.clone(),
+            node.ok.to_string(),
+            node.no_record.to_string(),
+            node.failed.to_string(),
+        ];
         counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(time_cell)).collect()
     };
-    table(&["Node", "OK", "Failed", "p50", "p99", "Max"], report.per_node.iter().map(row))
+    table(
+        &["Node", "OK", "No record", "Failed", "p50", "p99", "Max"],
+        report.per_node.iter().map(row),
+    )
 }
 
 #[cfg(test)]

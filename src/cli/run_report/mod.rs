@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use maud::{Html, html};
 use stegcluster_api::failover::{PauseSource, Timeline, format_ms};
 use stegcluster_api::ident::counted;
-use stegcluster_ops::load::meter::{FAILED_PERCENT_MAX, RequestCounts};
+use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_report::diagram;
 use stegcluster_report::frame::{self, facts};
 
@@ -115,15 +115,16 @@ pub struct Criterion {
 }
 
 impl Criterion {
-    fn failed_requests(counts: RequestCounts) -> Self {
-        let (failed, requests) = (counts.failed, counts.total());
-        let goal = format!("Under {FAILED_PERCENT_MAX} % of the requests fail");
+    /// `failed` of all `counts` are no success.
+    fn failed_requests(failed: u64, counts: RequestCounts, percent_max: f64) -> Self {
+        let requests = counts.total();
+        let goal = format!("Under {percent_max} % of the requests fail");
         if requests == 0 {
             return Self { goal, measured: "the run had no load".to_owned(), is_met: None };
         }
         let percent = 100.0 * failed as f64 / requests as f64;
         let measured = format!("{failed} of {requests} failed ({percent:.2} %)");
-        Self { goal, measured, is_met: Some(!counts.has_too_many_failures()) }
+        Self { goal, measured, is_met: Some(failed == 0 || percent < percent_max) }
     }
 
     /// `times_ms` has `None` for a fault after which no leader was elected.

@@ -26,8 +26,8 @@ pub(super) fn prepare() {
     {
         tracing::warn!(
             machine_lacks = "open files",
-            "this node may open only {limit} files, and needs {OPEN_FILES_MIN} at full load. Raise \
-             the limit with `ulimit -n 8192`, or with LimitNOFILE=8192 in a systemd unit"
+            "this node may open only {limit} files, and needs {OPEN_FILES_MIN} at full load; set \
+             LimitNOFILE=8192 in its systemd unit, or first run `ulimit -n 8192`"
         );
     }
     // Other systems have no sandbox, and their users cannot change that.
@@ -37,10 +37,9 @@ pub(super) fn prepare() {
     {
         tracing::warn!(
             machine_lacks = "sandbox",
-            "the sandbox of the image decoders lacks {}. The node still works, but is less \
-             protected against a malicious image. For full protection, use Linux 5.13 or later \
-             with Landlock enabled: `cat /sys/kernel/security/lsm` must list `landlock`. A \
-             container or a systemd unit must allow the system calls seccomp and landlock_*",
+            "the sandbox of the image decoders lacks {}, so this node is less protected against a \
+             malicious image; use Linux 5.13 or later with Landlock, and let a container or a \
+             systemd unit make the system calls seccomp and landlock_*",
             missing.join(" and ")
         );
     }

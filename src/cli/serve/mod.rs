@@ -149,7 +149,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let mut resolved = resolve::resolve(&layers)?;
     if args.print_config {
         output::print(&resolved.to_yaml());
-        resolved.warnings.iter().for_each(|warning| output::error(warning));
+        resolved.warnings.iter().for_each(|warning| output::warning(warning));
         return Ok(exit::OK);
     }
     // A directory that becomes a backup needs nothing of what a start lacks.

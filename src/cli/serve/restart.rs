@@ -17,7 +17,7 @@ pub(super) fn stop_old_node(resolved: &ResolvedConfig) -> Result<()> {
     let config = &resolved.config;
     ensure!(
         Runner::current() != Runner::Systemd,
-        "nothing was stopped, because systemd runs the node with these settings. Instead, {}",
+        "nothing was stopped, because systemd runs the node with these settings; {}",
         Step::Restart(NodeRef::named(&config.id))
     );
     let old = RunningNode::in_dir(&config.data_dir)?;

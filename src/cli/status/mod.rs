@@ -6,14 +6,17 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use console::Term;
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::advice::Runner;
+use stegcluster_api::advice::{Runner, Step};
+use stegcluster_config::ledger::WayBack;
 use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
 use stegcluster_config::user_dirs::UserDirs;
-use stegcluster_ops::diagnosis::{Observations, diagnose};
+use stegcluster_ops::diagnosis::{NoSource, Observations, diagnose};
 use stegcluster_ops::discovery::{Cluster, STATUS_DELAY, SeedServers};
 use stegcluster_ops::health::{self, Health, HealthReport};
+use stegcluster_platform::clock;
 use stegcluster_platform::local_node;
 use stegcluster_platform::rt::sleep_blocking;
 
@@ -26,7 +29,9 @@ use crate::interrupt;
 use crate::output::term::Style;
 use crate::output::{self, term};
 
-/// Text is wrapped to at most this many columns.
+/// How often `--wait` asks the nodes.
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
+/// The table is fitted into this many columns.
 const WIDTH: usize = 80;
 
 /// Show the leader, each node's state, and what is wrong
@@ -48,6 +53,7 @@ const WIDTH: usize = 80;
 /// that node has saved. Without HTTPS, it cannot verify that those members are the ones who
 /// respond, and it says so.
 ///
+/// FSYNC is the 99th percentile of the times of a node's last 100 writes to its log.
 /// REQ/S is the rate of requests in the last five seconds. The line `Log:` names the file to which
 /// your own node logs.
 ///
@@ -62,6 +68,7 @@ const WIDTH: usize = 80;
 #[command(after_long_help = "Examples:
   stegcluster status
   stegcluster status --watch
+  stegcluster status --wait 2m
   stegcluster status --servers 10.0.0.1:8081
   stegcluster status --json | jq .leader_id")]
 pub struct StatusArgs {
@@ -70,6 +77,9 @@ pub struct StatusArgs {
     /// Keep showing the status until Ctrl-C is pressed
     #[arg(long, short, conflicts_with = "json")]
     watch: bool,
+    /// Wait until the cluster is healthy, for at most TIME if you give one
+    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = duration::parse_nonzero, conflicts_with = "watch")]
+    wait: Option<Option<Duration>>,
     /// With --watch: the time between two refreshes
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration::parse_nonzero, requires = "watch")]
     #[arg(help_heading = "Timing options", hide_short_help = true)]
@@ -104,22 +114,20 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     if args.watch {
         return watch(&seeds, &args);
     }
-    let mut cluster = seeds.discover(timeout)?.settled(timeout);
-    let mut seen = cluster.observe(&cluster, timeout);
-    if seen.broken_link().is_some() {
-        // A node that has just started looks blocked until its peers poll it again.
-        sleep_blocking(STATUS_DELAY);
-        cluster = seeds.discover(timeout)?;
-        seen = cluster.observe(&cluster, timeout);
-    }
+    let (cluster, seen) = match args.wait {
+        Some(time_max) => wait(&seeds, timeout, time_max)?,
+        None => observe(&seeds, timeout)?,
+    };
     let log_files = log_files(&cluster.choice, &seen.report);
     let caveat = cluster.choice.caveat();
     if args.json {
-        let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.paragraphs().join(" "));
+        let diagnosis = diagnose(&seen).map(|diagnosis| diagnosis.to_string());
         output::emit_json(
             true,
             &StatusJson { report: &seen.report, diagnosis, log_files, target: caveat },
         )?;
+    } else if let Some(text) = describe_without_server(&seeds, &cluster) {
+        output::print_message(&text, Style::Plain);
     } else {
         print(&seen, caveat.as_deref());
         if !log_files.is_empty() {
@@ -133,6 +141,54 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     // A node that rejects the token has responded.
     let is_rejected = seen.report.health == Health::Unreachable && cluster.is_reachable();
     Ok(if is_rejected { exit::FAILED } else { code(seen.report.health) })
+}
+
+fn observe(seeds: &SeedServers, timeout: Duration) -> anyhow::Result<(Cluster, Observations)> {
+    let mut cluster = seeds.discover(timeout)?.settled(timeout);
+    let mut seen = cluster.observe(&cluster, timeout);
+    if seen.broken_link().is_some() {
+        // A node that has just started looks blocked until its peers poll it again.
+        sleep_blocking(STATUS_DELAY);
+        cluster = seeds.discover(timeout)?;
+        seen = cluster.observe(&cluster, timeout);
+    }
+    Ok((cluster, seen))
+}
+
+/// Observes until the cluster is healthy, a node denies access, `time_max` is over, or the user
+/// presses Ctrl-C.
+fn wait(
+    seeds: &SeedServers,
+    timeout: Duration,
+    time_max: Option<Duration>,
+) -> anyhow::Result<(Cluster, Observations)> {
+    let stop = interrupt::take_over().graceful;
+    let started = clock::now();
+    let mut has_waited = false;
+    loop {
+        let (cluster, seen) = observe(seeds, timeout)?;
+        let is_over = seen.report.health == Health::Healthy
+            || matches!(seen.no_source, Some(NoSource::AccessDenied(_)))
+            || time_max.is_some_and(|time| started.elapsed() >= time);
+        if !is_over && !std::mem::replace(&mut has_waited, true) {
+            output::progress("waiting until the cluster is healthy");
+        }
+        if is_over || stop.wait(WAIT_INTERVAL) {
+            return Ok((cluster, seen));
+        }
+    }
+}
+
+/// Describes the user's ledger, if its node is stopped and commands start it by themselves.
+fn describe_without_server(seeds: &SeedServers, cluster: &Cluster) -> Option<String> {
+    let dir = crate::on_demand::on_demand_dir(seeds, &cluster.choice).ok()??;
+    let Some(WayBack::Start(start)) = &cluster.choice.way_back else { return None };
+    Some(format!(
+        "no server: your ledger is in {}, and has a single node, which `mark`, `trace`, `records`, \
+         `keys` and `backup` start when they need it; for the dashboard and the HTTP API, {}",
+        dir.escaped(),
+        Step::StartHere(start.first()?.clone())
+    ))
 }
 
 /// Returns the log files of the user's running members, or else those of the stopped ledger.
@@ -209,19 +265,17 @@ fn watch(seeds: &SeedServers, args: &StatusArgs) -> anyhow::Result<exit::Code> {
 
 /// Prints the table and the diagnosis. Without a table, the diagnosis is an error message.
 fn print(seen: &Observations, caveat: Option<&str>) {
-    let width = term::columns().unwrap_or(WIDTH).min(WIDTH);
-    for (line, style) in render(seen, caveat, width) {
+    for (line, style) in render(seen, caveat, term::width(&Term::stdout()).min(WIDTH)) {
         output::print_styled(&line, style);
         output::print("\n");
     }
-    let Some(diagnosis) = diagnose(seen) else { return };
-    if seen.report.status.is_none() {
-        return output::error(&diagnosis.paragraphs().join(" "));
-    }
-    output::print("\n");
-    for paragraph in diagnosis.paragraphs() {
-        output::print_styled(&term::wrapped(&paragraph, width, 2).join("\n"), Style::Warning);
-        output::print("\n");
+    match diagnose(seen) {
+        Some(diagnosis) if seen.report.status.is_none() => output::error(&diagnosis),
+        Some(diagnosis) => {
+            output::print("\n");
+            output::print_message(&diagnosis.to_string(), Style::Warning);
+        }
+        None => {}
     }
 }
 
@@ -234,7 +288,6 @@ mod tests {
     };
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_ops::client::{ClientError, TransportError};
-    use stegcluster_ops::diagnosis::NoSource;
     use stegcluster_ops::health::{StatusResult, most_current};
 
     use super::*;
@@ -327,8 +380,8 @@ mod tests {
         assert!(text(&results, WIDTH).contains("Unknown  solo"), "{}", text(&results, WIDTH));
         let statuses = results.iter().flatten().cloned().collect();
         let seen = Observations { statuses, ..Observations::new(assess(&results)) };
-        let sentences = diagnose(&seen).unwrap().paragraphs();
-        assert_eq!(sentences, ["n2: another node refuses this one: another secret."]);
+        let sentences = diagnose(&seen).unwrap().to_string();
+        assert_eq!(sentences, "n2: another node refuses this one: another secret");
     }
 
     #[test]

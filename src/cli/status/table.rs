@@ -1,9 +1,7 @@
 //! Renders the cluster status: a line with its health, and a table with a row for each node.
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{
-    ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, majority,
-};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::diagnosis::{Absence, NoSource, Observations};
@@ -91,15 +89,10 @@ fn missing_references(nodes: &[NodeStatus]) -> Option<String> {
 
 /// Returns true if a majority of the voters are not known to be down or without a quorum.
 fn others_may_commit(seen: &Observations, status: &ClusterStatus) -> bool {
-    has_majority(status, |voter| {
+    status.has_majority(|voter| {
         let own = seen.statuses.iter().find(|it| it.node.as_ref() == Some(&voter.id));
         own.is_none_or(|own| own.quorum) && seen.absence(voter) != Some(Absence::Stopped)
     })
-}
-
-fn has_majority(status: &ClusterStatus, counts: impl Fn(&NodeStatus) -> bool) -> bool {
-    let voters = status.nodes.iter().filter(|node| node.voter);
-    voters.clone().filter(|voter| counts(voter)).count() >= majority(voters.count())
 }
 
 fn summary(status: &ClusterStatus) -> String {
@@ -118,13 +111,7 @@ fn summary(status: &ClusterStatus) -> String {
         (None, Some(leader), Some(own)) => format!("{} (without {own})", leader.id),
         (None, ..) => "none".to_owned(),
     };
-    let quorum = match (status.quorum, status.can_lose) {
-        (false, _) => "no quorum".to_owned(),
-        (true, _) if status.nodes.len() == 1 => "a single node: no redundancy".to_owned(),
-        // A leader needs about two seconds to notice that it has lost its quorum.
-        (true, _) if !has_majority(status, |voter| voter.responds) => "quorum in doubt".to_owned(),
-        (true, more) => format!("can lose {more} more"),
-    };
+    let quorum = status.outlook().clause();
     let name = &status.cluster_name;
     let term = status.term;
     format!("cluster {name}, leader {leader}, term {term}, {quorum}")

@@ -1,12 +1,11 @@
 //! Discovers the configured peers, and then joins their cluster or forms a new one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
 use stegcluster_config::{PeerConfig, Start};
@@ -63,9 +62,8 @@ enum Attempt {
     Refused(PeerError),
 }
 
-/// Logs the discovered peers, and the failed attempts to reach the others.
+/// Logs the failed attempts to reach the other nodes.
 struct ProgressLog {
-    discovered: BTreeSet<NodeName>,
     failed_attempts: BTreeMap<NodeName, u32>,
     /// The node logs its attempts again once it has waited this long. The time doubles, so that a
     /// node that waits for hours does not fill its log.
@@ -74,19 +72,10 @@ struct ProgressLog {
 
 impl ProgressLog {
     fn new() -> Self {
-        Self {
-            discovered: BTreeSet::new(),
-            failed_attempts: BTreeMap::new(),
-            next_lines_after: WARN_AFTER,
-        }
+        Self { failed_attempts: BTreeMap::new(), next_lines_after: WARN_AFTER }
     }
 
     fn update(&mut self, discovery: &PeerDiscovery<'_>, nodes: usize, waited: Duration) {
-        for peer in discovery.present.iter().map(|hello| &hello.name) {
-            if self.discovered.insert(peer.clone()) {
-                tracing::info!(%peer, "discovered peer {peer}");
-            }
-        }
         // A cluster that exists already needs no first election.
         let is_due = waited >= self.next_lines_after && discovery.members.is_empty();
         for (peer, cause) in &discovery.silences {
@@ -150,11 +139,12 @@ impl Bootstrap {
                     return Err(BootstrapError::Invitation(error));
                 }
                 Err(BootstrapError::Peer(error)) if error.is_silence() => {
-                    format!("{error}. If that address is right, {ISOLATION_ADVICE}")
+                    format!("{error}; if that address is right, {ISOLATION_ADVICE}")
                 }
                 Err(error @ BootstrapError::Peer(PeerError::Refused { .. })) => {
                     format!(
-                        "{error}. Check the address, that its node runs, and that no firewall rejects the port"
+                        "{error}; check the address, that its node runs, and that no firewall \
+                         rejects the port"
                     )
                 }
                 Err(error @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
@@ -163,10 +153,7 @@ impl Bootstrap {
                 Err(error) => return Err(error),
             };
             if started.elapsed() >= WARN_AFTER {
-                let warning = format!(
-                    "this node has not joined yet: {warning}. If that cluster has ended, {}",
-                    Step::SetAside(NodeRef::new(&self.config.id, &self.config.data_dir))
-                );
+                let warning = format!("this node has not joined yet: {warning}");
                 self.warnings.set(BOOTSTRAP_WARNING, warning);
             }
             tokio::time::sleep(REFUSED_INTERVAL).await;
@@ -176,13 +163,17 @@ impl Bootstrap {
     /// Joins the cluster of the configured peers, or forms one with all of them.
     async fn run_with_peers(&self) -> Result<MemberIdentity, BootstrapError> {
         let peers = &self.config.peers;
-        tracing::info!(peers = peers.len(), "looking for a cluster, or for all nodes to form one");
+        tracing::info!(
+            "waiting for the other nodes: {}",
+            peers.iter().map(|it| &it.name).join(", ")
+        );
         let nodes = peers.len() + 1;
         let started = clock::now();
         let mut progress = ProgressLog::new();
         let mut last_incomplete = started;
         loop {
             let discovery = self.discover().await;
+            discovery.present.iter().for_each(|hello| self.links.log_discovery(&hello.name));
             progress.update(&discovery, nodes, started.elapsed());
             let PeerDiscovery { present, members, missing, refusal, .. } = discovery;
             // A silence does not end the warning. Among members, only a successful join does.
@@ -433,8 +424,9 @@ fn waiting_warning(
 ) -> String {
     if missing.is_empty() {
         return format!(
-            "no cluster yet: this node reaches all others, but {first} and each of them must reach \
-             each other. Check that all have the same --peers, and that no firewall blocks a Raft port"
+            "no cluster yet: this node reaches all others, but {first} and each of them must \
+             reach each other; check that all have the same --peers, and that no firewall blocks \
+             a Raft port"
         );
     }
     let with_reason = |PeerConfig { name, raft_addr, .. }: &PeerConfig| match missing.get(name)? {
@@ -442,10 +434,9 @@ fn waiting_warning(
         None => Some(format!("{name} (tried at {raft_addr})")),
     };
     format!(
-        "no cluster yet: it forms once all {} configured nodes respond on their Raft ports. \
-         Missing: {}. If they run, {}",
+        "no cluster yet: it forms once all {} nodes of the list respond, and still waits for {}; \
+         start every node of the list",
         peers.len() + 1,
-        peers.iter().filter_map(with_reason).join(", "),
-        Step::CompareList
+        peers.iter().filter_map(with_reason).join(", ")
     )
 }

@@ -59,7 +59,9 @@ pub async fn request_raft_id(
 
 fn no_leader() -> BootstrapError {
     BootstrapError::Rejected(
-        "no node knows a leader. A majority of the members must run; `stegcluster status` on a member says what to do".into(),
+        "no node knows a leader, so too few members may run; to see why, run `stegcluster status` \
+         on a member"
+            .into(),
     )
 }
 

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir, DataDirError, SECRET_FILE, load_json};
@@ -68,11 +68,8 @@ pub enum BootstrapError {
     Invitation(PeerError),
     /// The listed nodes have a cluster, and this node has neither an invitation nor the secret.
     #[error(
-        "{member} is in a cluster that has formed, and a node list admits nobody to it. To join, {}. \
-         To form a new cluster instead, do this on each machine that has a node: {}",
-        Step::Invite(Some(name.clone())),
-        Step::SetAside(NodeRef::default())
-    )]
+        "{member} is in a cluster that has formed, and a node list admits nobody to it; to join, \
+         {}", Step::Invite(Some(name.clone())))]
     NoCredential { name: NodeName, member: NodeName },
 }
 

@@ -109,9 +109,12 @@ pub enum Change {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ChangeError {
-    #[error("{0} is not a member of this cluster, and is not invited; see stegcluster status")]
+    #[error(
+        "{0} is not a member of this cluster, and is not invited; to see the members, run \
+         `stegcluster status`"
+    )]
     Unknown(NodeName),
-    #[error("{0} was removed from this cluster. To admit it, {add}", add = Step::Add(.0.clone()))]
+    #[error("{0} was removed from this cluster; to admit it, {add}", add = Step::Add(.0.clone()))]
     Removed(NodeName),
     #[error("{0} is the last member of this cluster")]
     LastMember(NodeName),

@@ -294,7 +294,7 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
             consensus.transfer_leadership(None).await?;
         }
         Some(Step::WithdrawInvitation(name)) => {
-            tracing::info!(peer = %name, "the node is back, so its invitation is withdrawn");
+            tracing::info!(peer = %name, "{name} is back, so its invitation is withdrawn");
             members.change(consensus, &table, &name, Change::Invite { invitation: None }).await?;
         }
     }

@@ -82,7 +82,7 @@ fn log_invitation_use(envelope: &Envelope, result: &JoinResult, postponed: &Reje
 
 fn expired(name: &NodeName) -> Rejection {
     Rejection::forbidden(format!(
-        "the invitation for {name} has expired. For a new one, {}",
+        "the invitation for {name} has expired; for a new one, {}",
         Step::Invite(Some(name.clone()))
     ))
 }
@@ -145,7 +145,7 @@ impl JoinHandler<'_> {
             Some(invited) if invited.is_expired() => return Err(expired(name)),
             Some(Membership::Removed) => ChangeError::Removed(name.clone()).to_string(),
             None if !self.is_configured().await => format!(
-                "no member of this cluster has {name} in its --peers. To admit it, {}",
+                "no member of this cluster has {name} in its --peers; to admit it, {}",
                 Step::Add(name.clone())
             ),
             None | Some(Membership::Invited { .. } | Membership::Active { .. }) => return Ok(()),
@@ -207,8 +207,8 @@ impl JoinHandler<'_> {
             return Ok(());
         }
         Err(Rejection::forbidden(format!(
-            "this cluster requires tokens, and {name} has none. Copy the tokens file of a member, and \
-             repeat the command with --tokens FILE"
+            "this cluster requires tokens, and {name} has none; copy the tokens file of a member, \
+             and repeat the command with --tokens FILE"
         )))
     }
 
@@ -232,9 +232,8 @@ impl JoinHandler<'_> {
             Some(invited) => format!("this invitation is for {invited}; start with --id {invited}"),
             None if self.is_repeated(table) => return Ok(()),
             None => format!(
-                "this invitation was already used, or was withdrawn or replaced. If this machine is \
-                 {name}, {}. If somebody else has used the invitation, they have the cluster's \
-                 secret: see \"Revoke a node\" in SECURITY.md",
+                "this invitation was already used, or was withdrawn or replaced; if somebody else \
+                 has used it, see \"Revoke a node\" in SECURITY.md. For a new one, {}",
                 Step::Invite(Some(name.clone()))
             ),
         };
@@ -269,7 +268,7 @@ impl JoinHandler<'_> {
                 return Ok(self.redirect());
             }
             return Err(Rejection::forbidden(format!(
-                "Raft id {raft_id} was not assigned to {}. To repair it, {}",
+                "Raft id {raft_id} was not assigned to {}; to repair it, {}",
                 join.name,
                 Step::Rejoin
             )));

@@ -32,8 +32,8 @@ pub enum MembersError {
     #[error(transparent)]
     Table(#[from] ChangeError),
     #[error(
-        "{leader} runs in isolation, because its node list has only itself. Restart it without that \
-         list, and then invite {name}"
+        "{leader} runs in isolation, because its node list has only itself; restart it without \
+         that list, and then invite {name}"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
     #[error("{}", stegcluster_api::admin::member_runs(name))]
@@ -47,8 +47,8 @@ pub enum MembersError {
     )]
     QuorumLoss { name: NodeName, voters: usize, alive: usize },
     #[error(
-        "{name} is removed, but the voters that respond cannot do without it yet. The leader \
-         finishes the removal; see stegcluster status"
+        "{name} is removed, but the voters that respond cannot do without it yet; the leader \
+         finishes the removal by itself. To watch that, run `stegcluster status`"
     )]
     RemovalPending { name: NodeName },
     #[error("the leader cannot leave: {0}")]
@@ -203,7 +203,7 @@ impl Members {
         if table.get(name) != Some(membership) {
             return Err(MembersError::Conflict { name: name.clone() });
         }
-        tracing::info!(peer = %name, "the node {}", describe(membership));
+        tracing::info!(peer = %name, "{name} {}", describe(membership));
         Ok(membership)
     }
 

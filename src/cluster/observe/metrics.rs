@@ -91,6 +91,7 @@ metrics! {
     raft_leader_changes_total: IntCounter::with_opts(), "Leader changes that this node noticed.";
     raft_campaigns_total: IntCounter::with_opts(), "Election campaigns that this node started.";
     raft_fsync_seconds: Histogram::with_opts(), "Duration of a Raft log fsync.";
+    raft_fsync_p99_seconds: Gauge::with_opts(), "The 99th percentile of the last 100 Raft log fsyncs. 0 before the first.";
     raft_write_age_seconds: Gauge::with_opts(), "Age of the log write in progress. 0 if there is none.";
     raft_group_commit_writes: Histogram::with_opts(), "Log writes that shared one fsync.";
     ledger_records_total: IntCounter::with_opts(), "Records that this process applied to the ledger.";

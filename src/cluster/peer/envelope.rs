@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use http::header::HeaderValue;
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, FORMAT, NodeName, RaftId};
 use stegcluster_platform::auth::KeyKind;
 
@@ -175,10 +174,8 @@ pub enum EnvelopeError {
     )]
     WrongMember { from: NodeName, to: RaftId },
     #[error(
-        "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses. To \
-         move a node to the other cluster, make a backup of its old one. Then {} there, and {}",
-        Step::SetAside(NodeRef::default()),
-        Step::InviteBack(NodeRef::default())
+        "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses, or \
+         see \"A second ledger\" in repair.md"
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }

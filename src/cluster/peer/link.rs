@@ -3,7 +3,7 @@
 //! A [`Link`] leads to one peer on one lane. `call` sends a request on it, `pool` keeps its idle
 //! connections, and `timeouts` adapts each timeout to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub struct Links {
     history: HistoryRecorder,
     /// Stays empty unless the messages are logged.
     unanswered: Unanswered,
+    /// The peers whose discovery is in the log.
+    discovered: Arc<Mutex<BTreeSet<NodeName>>>,
     /// By Raft address. `timeouts` has the methods.
     pub(super) round_trips: Arc<Mutex<BTreeMap<String, PeerRoundTrips>>>,
 }
@@ -73,6 +75,7 @@ impl Links {
             idle,
             resets: broadcast::Sender::new(RESETS_MAX),
             unanswered: Unanswered::default(),
+            discovered: Arc::default(),
             round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
         }
@@ -118,6 +121,13 @@ impl Links {
     /// Closes the idle connections to all peers.
     pub fn close_all_idle(&self) {
         self.idle.close_all();
+    }
+
+    /// Logs that `peer` has responded, unless it has done so before.
+    pub fn log_discovery(&self, peer: &NodeName) {
+        if self.discovered.lock().insert(peer.clone()) {
+            tracing::info!(%peer, "discovered peer {peer}");
+        }
     }
 
     /// Returns the addresses of this node and of the members.

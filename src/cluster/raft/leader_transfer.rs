@@ -76,7 +76,7 @@ pub enum TransferError {
     Ineligible { name: NodeName, cause: String },
     #[error("{target} did not take over in time; {leader} leads term {term} instead")]
     OtherLeader { target: NodeName, leader: NodeName, term: Term },
-    #[error("no other node took over within {} ms; stegcluster status shows who leads", .0.as_millis())]
+    #[error("no other node took over within {} ms; to see who leads, run `stegcluster status`", .0.as_millis())]
     Timeout(Duration),
     #[error("consensus has stopped: {0}")]
     Stopped(String),

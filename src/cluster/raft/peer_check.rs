@@ -416,9 +416,9 @@ impl Consensus {
         let before = addresses.reached_at(member.raft_id);
         addresses.record(peer, announced, Arrival::ResponseAt(link.addr()));
         match before {
-            None => tracing::info!(%peer, addr = link.addr(), "discovered peer {peer}"),
+            None => self.links().log_discovery(peer),
             Some(before) if before != link.addr() => {
-                tracing::info!(%peer, from = before, to = link.addr(), "the node has a new address");
+                tracing::info!(%peer, from = before, to = link.addr(), "{peer} has a new address");
                 link.redirected(&before, peer).close_idle();
             }
             Some(_) => {}

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_api::advice::{NodeRef, Runner, Step};
-use stegcluster_api::machine::outdated_advice;
+use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_api::machine::OUTDATED_ADVICE;
 use stegcluster_config::datadir::{DataDirError, is_disk_full};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
@@ -47,37 +47,30 @@ pub enum NodeError {
     DiskFull { dir: PathBuf, cause: String },
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
-        "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
-         log, repair the disk, and restart the node. If the disk cannot be repaired, {}",
-        dir.display(), Step::Rejoin
-    )]
+        "{}: {cause}, so this node can no longer store records safely, and stops; check the \
+         kernel log, repair the disk, and restart the node", dir.display())]
     DiskFailed { dir: PathBuf, cause: String },
     /// The node's files were deleted or replaced. It keeps running, for a backup.
     #[error(
-        "{cause} while this node was running, so it acknowledges nothing more. Do not stop or \
-         restart it yet: it may have the only copy of some records. First run `stegcluster backup create \
-         --out FILE` on its machine. Then see \"Missing files\" in repair.md"
+        "{cause} while this node was running, so it acknowledges nothing more; do not stop it \
+         yet, because it may have the only copy of some records. First run `stegcluster backup \
+         create --out saved.jsonl` on its machine, and then see \"Missing files\" in repair.md"
     )]
     MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
     #[error(
-        "{}: this node's data is corrupt or lost ({cause}); without peers, it does not start, and \
-         leaves its files alone. To restore a backup, {}. If only the last writes are missing, you can \
-         keep the rest instead, but acknowledged records may be lost: {}",
-        dir.display(),
-        Step::RestoreBackup(NodeRef::in_dir(dir)),
-        Step::Recover(NodeRef::in_dir(dir), " --accept-corruption")
-    )]
+        "{}: this node's data is corrupt or lost ({cause}), and without peers it does not start, \
+         and leaves its files alone; restore a backup, as \"Corrupt data\" in repair.md shows", dir.display())]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.
     #[error(
-        "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
-         faulty. Replace the faulty part. Then {}",
+        "{}: corrupt for the {times}th time ({cause}), so this machine's disk or memory is \
+         probably faulty; replace the faulty part. Then {}",
         dir.display(), Step::Rejoin
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// The node must leave its cluster.
-    #[error("{cause}. {}", dismissal_hint(dir, cause))]
+    #[error("{cause}; {}", dismissal_hint(dir, cause))]
     Dismissed { dir: PathBuf, cause: Dismissal },
     /// Raft failed while the node was running. The node must not vote with a state that it cannot
     /// trust.
@@ -89,15 +82,12 @@ pub enum NodeError {
 fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
     let node = NodeRef::in_dir(dir);
     let name = match cause {
-        Dismissal::Outdated { name } => {
-            let node = NodeRef::new(name, dir);
-            return outdated_advice(node, Runner::current());
-        }
+        Dismissal::Outdated { .. } => return OUTDATED_ADVICE.to_owned(),
         Dismissal::Removed => "",
         Dismissal::Replaced | Dismissal::NameInUse { .. } => ". It then gets another name",
     };
     format!(
-        "To use this machine again, {} here. Then {}{name}",
+        "to use this machine again, {} here. Then {}{name}",
         Step::SetAside(node),
         Step::Invite(None)
     )

@@ -83,8 +83,8 @@ async fn watch_listen_address(replica: &Replica, listen: IpAddr) {
         replica.warnings.set(
             LOST_ADDRESS_WARNING,
             format!(
-                "this node listens only on {listen}, and this machine no longer has that address. \
-                 Connect that network again, or restart the node with another --listen"
+                "this node listens only on {listen}, and this machine no longer has that address; \
+                 connect that network again, or restart the node with another --listen"
             ),
         );
         if replica.state.get().has_quorum() {

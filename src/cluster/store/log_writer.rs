@@ -1,6 +1,7 @@
 //! Writes the Raft log on a dedicated thread. All writes that arrive during one
 //! fsync share the next (group commit). A callback reports when a write is durable.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ struct WriteJob {
 
 /// The maximum number of writes that share one fsync. The rest wait for the next one.
 const GROUP_MAX: usize = 512;
+/// `status` shows a percentile of this many fsyncs.
+const RECENT_SYNCS_MAX: usize = 100;
 
 /// Written when there is nothing else to write, to check that the disk still works.
 const CANARY_KEY: &[u8] = b"raft/canary";
@@ -63,6 +66,8 @@ struct WriterThread {
     /// Set when a write with a callback fails. All later writes then fail too, so that the Raft log
     /// cannot have a gap.
     failed: Option<StoreError>,
+    /// The durations of the last [`RECENT_SYNCS_MAX`] fsyncs.
+    recent_syncs: VecDeque<Duration>,
     /// Dropped last: [`LogWriter::close`] waits for it.
     receiver: mpsc::Receiver<WriteJob>,
 }
@@ -73,8 +78,14 @@ impl LogWriter {
         let (jobs, receiver) = mpsc::channel(LOG_WRITER_QUEUE_MAX);
         let progress = Arc::<Mutex<WriteProgress>>::default();
         let own_progress = Arc::clone(&progress);
-        let mut writer =
-            WriterThread { store, metrics, progress: own_progress, failed: None, receiver };
+        let mut writer = WriterThread {
+            store,
+            metrics,
+            progress: own_progress,
+            failed: None,
+            recent_syncs: VecDeque::new(),
+            receiver,
+        };
         start_thread("raft-log", move || {
             while let Some(first) = recv_blocking(&mut writer.receiver) {
                 let group = writer.coalesce(first);
@@ -165,6 +176,16 @@ impl WriterThread {
         group
     }
 
+    fn measure_sync(&mut self, duration: Duration) {
+        self.metrics.raft_fsync_seconds.observe(duration.as_secs_f64());
+        self.recent_syncs.push_front(duration);
+        self.recent_syncs.truncate(RECENT_SYNCS_MAX);
+        let mut recent = Vec::from_iter(self.recent_syncs.iter().copied());
+        let rank = (recent.len() * 99).div_ceil(100);
+        let (_, p99, _) = recent.select_nth_unstable(rank - 1);
+        self.metrics.raft_fsync_p99_seconds.set(p99.as_secs_f64());
+    }
+
     fn write(&mut self, group: WriteJob) {
         let WriteJob { batch, synced, callbacks, merged, .. } = group;
         if batch.is_empty() && callbacks.is_empty() {
@@ -195,7 +216,7 @@ impl WriterThread {
             }
         });
         if synced {
-            self.metrics.raft_fsync_seconds.observe(started.elapsed().as_secs_f64());
+            self.measure_sync(started.elapsed());
             self.metrics.raft_group_commit_writes.observe((merged + 1) as f64);
         }
         if let Err(error) = &result {

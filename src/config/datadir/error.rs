@@ -15,9 +15,7 @@ pub(super) type Result<T> = std::result::Result<T, DataDirError>;
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum DataDirError {
     #[error(
-        "data directory {} is in use by process {pid}; stop it, or resume it with `fg` if it is suspended",
-        path.display()
-    )]
+        "data directory {} is in use by process {pid}; to replace a node that runs there, {}", path.display(), Step::Restart(NodeRef::in_dir(path)))]
     Locked { path: PathBuf, pid: String },
     #[error(
         "{} is not empty and not a data directory (it has no {IDENTITY_FILE}); \
@@ -28,41 +26,33 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {} has lost its {IDENTITY_FILE}; if other nodes have a quorum, {}. To \
-         restore a backup instead, {}",
-        path.display(), Step::Rejoin, Step::RestoreBackup(NodeRef::in_dir(path))
-    )]
+        "data directory {} has lost its {IDENTITY_FILE}; see \"Corrupt data\" in repair.md", path.display())]
     NoIdentity { path: PathBuf },
     #[error(
-        "data directory {} has format {found}, and stegcluster {} supports up to {FORMAT}; nothing \
-         was changed. Run a version that supports format {found}. To downgrade, take a backup with \
-         that version and restore it into a new cluster",
+        "nothing was changed, because data directory {} has format {found}, and stegcluster {} \
+         supports up to {FORMAT}; run a version that supports format {found}",
         path.display(), env!("CARGO_PKG_VERSION")
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error(
-        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
-         {owner} is no longer needed, {}",
-        path.display(), Step::SetAside(NodeRef::new(owner, path))
-    )]
+        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir", path.display())]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
     #[error(
-        "{file} belongs to user {owner}, who could read or replace it, so the node does not start. Run the node \
-         as that user, or choose another path. If you trust its content: sudo chown -R {user} {file}",
+        "{file} belongs to user {owner}, who could read or replace it, so the node does not \
+         start; run the node as that user. If you trust the content, run `sudo chown -R {user} \
+         {file}` instead",
         file = file.display()
     )]
     OtherUser { file: PathBuf, owner: u32, user: u32 },
     #[error(
         "the node in {} last ran with {flags}, and would now have less protection, so it does not \
-         start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
-         once with --allow-less-protection", path.display()
+         start; add {flags} again. To give that protection up, start once with \
+         --allow-less-protection", path.display()
     )]
     LessProtection { path: PathBuf, flags: String },
     #[error(
-        "the node in {} is a member of a cluster, but has no secret, so it does not start. Copy the \
-         secret of another member, and name the copy with --cluster-secret-file. That member has it in \
-         its --cluster-secret-file, or else in cluster.secret in its data directory. If no member has a secret, make one with \
-         `openssl rand -hex 32`, and give it to all of them with that flag",
+        "the node in {} is a member of a cluster, but has no secret, so it does not start; copy \
+         the secret of another member, and name the copy with --cluster-secret-file",
         path.display()
     )]
     NoSecret { path: PathBuf },
@@ -86,7 +76,7 @@ fn hint(cause: &io::Error) -> &'static str {
             "; free some space, or choose a directory on another disk with --data-dir"
         }
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            "; a file is in the way; choose a directory with --data-dir"
+            ", because a file is in the way; choose a directory with --data-dir"
         }
         _ => "",
     }

@@ -69,16 +69,16 @@ pub struct Choice {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NoChoice {
-    #[error("you have several ledgers, and none is your current one. Choose it with one of these:{}",
+    #[error("you have several ledgers, and none is your current one; choose it with one of these:{}",
         .0.iter().map(|dir| format!("\n  {}", Step::use_command(dir))).join(""))]
     SeveralLedgers(Vec<PathBuf>),
-    #[error("cannot read {}, which names your current ledger: {cause}. To name it again, {}",
+    #[error("cannot read {}, which names your current ledger: {cause}; to name it again, {}",
         file.display(), Step::Use("DIR".into()))]
     UnreadableFile { file: PathBuf, cause: String },
     #[error("the data directories that you have named have different ledgers: {}; name one of them",
         .0.iter().map(|dir| dir.display()).join(", "))]
     SeveralNamed(Vec<PathBuf>),
-    #[error("the named nodes may have another ledger. {}", .0.describe(Runner::current()))]
+    #[error("the named nodes may have another ledger: {}", .0.describe(Runner::current()))]
     UnknownId(WayBack),
     #[error("several clusters run on this machine; choose one with --servers {}",
         .0.join(", or --servers "))]

@@ -181,16 +181,16 @@ impl Current {
                 ))
             }
             (_, Self::One(current)) if !is_same(current, running) => Some(format!(
-                "commands such as `mark` keep to your current ledger in {}. To make them use this \
+                "commands such as `mark` keep to your current ledger in {}; to make them use this \
                  one, {step}",
                 current.dir().display()
             )),
             (_, Self::Several(_) | Self::Unreadable(..)) => {
-                Some(format!("you have no current ledger. To make commands use this one, {step}"))
+                Some(format!("you have no current ledger; to make commands use this one, {step}"))
             }
             (_, Self::None) if is_beside_package(running) => Some(format!(
-                "commands such as `mark` keep to the ledger of the installed package. To make them \
-                 use this one, {step}"
+                "commands such as `mark` keep to the ledger of the installed package; to make \
+                 them use this one, {step}"
             )),
             (_, Self::One(_) | Self::None) => None,
         }

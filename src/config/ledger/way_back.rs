@@ -72,49 +72,50 @@ impl WayBack {
         matches!(self, Self::Gone { .. } | Self::UnknownId(_) | Self::Replaced(_))
     }
 
-    /// Returns the advice, without its last full stop.
+    /// Returns `cause` with the advice as its hint, or with the damage and its hint.
+    pub fn after(&self, cause: &str, runner: Runner) -> String {
+        let has_cause = self.is_damage() || matches!(self, Self::NoLedger(_));
+        format!("{cause}{} {}", if has_cause { ':' } else { ';' }, self.describe(runner))
+    }
+
+    /// Returns the advice. If starting a node is not enough, it begins with the reason.
     pub fn describe(&self, runner: Runner) -> String {
         let word = |step: Step| step.describe(runner);
         match self {
             Self::Start(nodes) => match &nodes[..] {
                 [only] => {
-                    format!("To start {}, {}", only.name(), word(Step::StartHere(only.clone())))
+                    format!("to start {}, {}", only.name(), word(Step::StartHere(only.clone())))
                 }
                 _ => {
-                    format!("To start your nodes, {}", word(Step::StartOnOneMachine(nodes.clone())))
+                    format!("to start your nodes, {}", word(Step::StartOnOneMachine(nodes.clone())))
                 }
             },
             Self::StartLocal(nodes, dir) => {
-                format!("To start your nodes, {}", word(Step::StartLocal(*nodes, dir.clone())))
+                format!("to start your nodes, {}", word(Step::StartLocal(*nodes, dir.clone())))
             }
             Self::StartService(nodes) => format!(
-                "To start the service of the installed package, {}",
+                "to start the service of the installed package, {}",
                 Step::StartOnOneMachine(nodes.clone()).describe(Runner::Systemd)
             ),
             Self::Gone { node, has_peers } => {
-                let (from_peers, purpose) = if *has_peers {
-                    let invite = word(Step::InviteBack(node.clone()));
-                    let sentence = format!("To get the ledger from the other members, {invite}. ");
-                    (sentence, "To leave that cluster")
-                } else {
-                    (String::new(), "To restore a backup, or to give up that ledger")
+                let otherwise = match has_peers {
+                    true => word(Step::InviteBack(node.clone())),
+                    false => "see \"No ledger is found\" in repair.md".to_owned(),
                 };
                 format!(
-                    "The data of {} is gone from {}. If its disk is not mounted, mount it. If your \
-                     ledger is elsewhere now, {}. {from_peers}{purpose}, {}",
+                    "the data of {} is gone from {}; if its disk is not mounted, mount it. \
+                     Otherwise {otherwise}",
                     node.name(),
                     node.dir.clone().unwrap_or_default().display(),
-                    word(Step::Use("DIR".into())),
-                    word(Step::SetAside(node.clone()))
                 )
             }
             Self::UnknownId(dir) => format!(
-                "The id of the ledger in {} cannot be read. To see why, {}",
+                "the id of the ledger in {} cannot be read; to see why, {}",
                 dir.display(),
                 word(Step::StartHere(NodeRef::in_dir(dir)))
             ),
             Self::Replaced(dir) => format!(
-                "{} now has another ledger. To make that your current one, {}",
+                "{} now has another ledger; to make that your current one, {}",
                 dir.display(),
                 word(Step::Use(dir.clone()))
             ),
@@ -124,7 +125,7 @@ impl WayBack {
                 dir.display()
             ),
             Self::LeaveOutSudo(None) => {
-                "Leave out sudo: with it, the command does not find the nodes in your own home \
+                "leave out sudo: with it, the command does not find the nodes in your own home \
                  directory"
                     .to_owned()
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, LinkFailure, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     has_leftover_cluster, is_unreached_by_majority, leftover_advice, unreached_advice,
@@ -77,18 +77,28 @@ pub enum TransportError {
 /// Says what to do if the voters in `lost_data` have lost their data, and the others are no majority.
 pub(crate) fn recovery_advice(lost_data: &[NodeName]) -> String {
     format!(
-        "the data of {} seems to be lost, and the remaining nodes are too few for a quorum. First \
-         check whether that data is really gone. If it is, only a recovery helps: {}",
-        itertools::join(lost_data, ", "),
-        Step::RecoverAnywhere
+        "the data of {} seems to be lost, and the remaining nodes are too few for a quorum; if \
+         that data is really gone, see \"The majority is lost\" in repair.md",
+        itertools::join(lost_data, ", ")
     )
+}
+
+/// Says how to start the `absent` members, if they are stopped. A frozen or a silent one may run.
+pub(crate) fn absence_advice(status: &ClusterStatus, absent: &[&NodeStatus]) -> String {
+    let names: Vec<&NodeName> = absent.iter().map(|node| &node.id).collect();
+    let list = itertools::join(&names, ", ");
+    if absent.iter().all(|node| !node.responds && node.link_failure == Some(LinkFailure::Refused)) {
+        format!("to start {list}, {}", Step::start(status, &names))
+    } else {
+        format!("to see what is wrong with {list}, run `stegcluster status`")
+    }
 }
 
 /// Says what to do if these `nodes` run without their files.
 pub(crate) fn missing_files_advice(nodes: &[&NodeName]) -> String {
     format!(
-        "the files of {} were deleted or replaced. Do not stop any node yet. First save the \
-         ledger with `stegcluster backup create --out FILE`. Then see \"Missing files\" in \
+        "the files of {} were deleted or replaced; do not stop any node yet. First run \
+         `stegcluster backup create --out saved.jsonl`, and then see \"Missing files\" in \
          repair.md",
         itertools::join(nodes, ", ")
     )
@@ -168,7 +178,6 @@ impl ClientError {
         let is_formed = status.cluster_uuid.is_some();
         let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
         let down: Vec<&NodeStatus> = nodes.clone().filter(|node| !node.responds).collect();
-        let names = down.iter().map(|node| node.id.as_str()).collect::<Vec<_>>().join(", ");
         let all = nodes.count();
         let up = all - down.len();
         let needed = all / 2 + 1;
@@ -178,20 +187,19 @@ impl ClientError {
             format!("a data directory belongs to another cluster; {}", leftover_advice(node))
         } else if let Some(node) = status.nodes.iter().find(|node| !node.cut_links.is_empty()) {
             let id = &node.id;
-            format!(
-                "{id} has an injected fault, and other nodes may have one too; see `stegcluster status`"
-            )
+            format!("{id} has an injected fault; to see all faults, run `stegcluster status`")
         } else if status.refused {
             format!(
-                "{count}. The node at a member's address refuses connections from this node; \
-                 `stegcluster status` says why. Start any member that is down"
+                "{count}, and the node at a member's address refuses this one; to see why, run \
+                 `stegcluster status`"
             )
         } else if is_unreached_by_majority(status)
             && let Some(own) = status.own()
         {
             unreached_advice(own)
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
-            "this node has not joined its cluster yet; `stegcluster status` says why".to_owned()
+            "this node has not joined its cluster yet; to see why, run `stegcluster status`"
+                .to_owned()
         } else if is_formed
             && up >= needed
             && status.nodes.iter().any(|it| !it.voter && !it.responds)
@@ -199,25 +207,15 @@ impl ClientError {
             let absent = status.nodes.iter().filter(|node| !node.responds).map(|node| &node.id);
             format!(
                 "this node reaches a majority of the voters that it knows, but other members may \
-                 have become voters without its knowledge. Start or reconnect {}, or run \
-                 `stegcluster status`",
+                 have become voters without its knowledge; start or reconnect {}",
                 itertools::join(absent, ", ")
             )
         } else if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot store new records at the moment; run \
-             `stegcluster status` if this lasts"
+            "enough nodes respond, but they cannot store new records at the moment; if this \
+             lasts, run `stegcluster status`"
                 .to_owned()
-        } else if is_formed {
-            format!(
-                "{count}. Start or reconnect {names}. Only if their disks are lost, {}",
-                Step::RecoverAnywhere
-            )
         } else {
-            format!(
-                "{count}. Start {names}. If they run, `stegcluster status` says what is wrong. For a \
-                 trial on one machine, stop this node, and {}",
-                Step::LocalTrial
-            )
+            format!("{count}; {}", absence_advice(status, &down))
         };
         Self::NoQuorum { advice }
     }
@@ -374,6 +372,6 @@ mod tests {
             nodes: [("n1", true), ("n2", true), ("n3", false)].map(node).into(),
             ..ClusterStatus::default()
         };
-        assert!(ClientError::no_quorum(&status).to_string().contains("Start or reconnect n3,"));
+        assert!(ClientError::no_quorum(&status).to_string().ends_with("; start or reconnect n3"));
     }
 }

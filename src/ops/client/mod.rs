@@ -28,7 +28,7 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError, TransportError};
-pub(crate) use error::{missing_files_advice, recovery_advice};
+pub(crate) use error::{absence_advice, missing_files_advice, recovery_advice};
 pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUT};
 pub use retry::RetryPolicy;
 pub(crate) use servers::SLOW_ROUND_TRIP;
@@ -80,6 +80,8 @@ pub struct Response<T> {
     pub bytes: usize,
     /// Only for a raw stego image: whether the server made a record of the embed.
     pub durability: Option<Durability>,
+    /// The node that did the work on an image. Through a proxy, that may differ each time.
+    pub node: Option<stegcluster_api::ident::NodeName>,
 }
 
 /// The result of a request after all retries.
@@ -487,6 +489,7 @@ impl Client {
                     elapsed: retries.elapsed(clock::now()),
                     bytes: request.body.as_ref().map_or(0, Vec::len) + raw.body.len(),
                     durability: raw.durability,
+                    node: raw.node.clone(),
                     value: parse(raw)?,
                 })
             });

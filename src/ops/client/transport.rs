@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stegcluster_api::codec::{ATTEMPT, CLUSTER_ID, DURABILITY};
 use stegcluster_api::ident::ClusterUuid;
+use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::dial::DialError;
@@ -91,6 +92,8 @@ pub(crate) struct RawResponse {
     pub server: String,
     /// Durability of the record, for responses that return a raw image.
     pub durability: Option<Durability>,
+    /// The header `X-Node`.
+    pub node: Option<NodeName>,
     pub body: Vec<u8>,
 }
 
@@ -205,9 +208,10 @@ pub fn send_tracked(
     };
     let response = check_status(server, result, on_progress)?;
     let value = header::<String>(&response, DURABILITY);
+    let node = header(&response, "x-node");
     let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
     let body = read_body(server, response, on_progress)?;
-    Ok(RawResponse { server: server.to_owned(), durability, body })
+    Ok(RawResponse { server: server.to_owned(), durability, node, body })
 }
 
 struct TrackedReader<'a, R> {

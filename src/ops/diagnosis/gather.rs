@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::NodeName;
 
 use super::observations::{ClientPort, NoSource, Observations};
-use crate::client::{ClientError, Provenance, Server};
-use crate::discovery::cluster::{Cluster, SeedOrigin, has_member};
+use crate::client::{ClientError, Server};
+use crate::discovery::cluster::{Cluster, SeedOrigin};
 use crate::discovery::error::DiscoveryError;
 use crate::discovery::fetch::{fetch_from_seeds, fetch_statuses};
 use crate::health::{self, Health, HealthReport, StatusResult};
@@ -112,21 +111,10 @@ impl Cluster {
     /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if
     /// there are no such peers.
     fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
-        let peers: Vec<Server> = match &self.origin {
-            SeedOrigin::StoppedNode(node) => node.peers.iter().flat_map(|it| it.parse()).collect(),
-            _ => self.best()?.nodes.iter().filter_map(|node| self.address(node)).collect(),
-        };
-        let is_ours = |status: &ClusterStatus| match &self.origin {
-            SeedOrigin::StoppedNode(node) => {
-                has_member(status, self.choice.ledger.cluster, &node.advertise)
-            }
-            _ => self.includes(status),
-        };
-        let peers = peers.into_iter().filter(|it| !self.seeds.iter().contains(it));
-        let (_, responses) =
-            fetch_from_seeds(self.seeds.with_list(peers)?.told_by(Provenance::Stranger), timeout);
+        let (_, responses) = fetch_from_seeds(self.remembered_peers()?, timeout);
         let results = responses.into_iter().map(|(_, result)| result);
-        let results = results.filter(|it| it.as_ref().ok().is_none_or(is_ours));
+        let results =
+            results.filter(|it| it.as_ref().ok().is_none_or(|status| self.remembers(status)));
         Some(health::assess_unverified(results.collect()))
     }
 }

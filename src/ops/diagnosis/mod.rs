@@ -8,7 +8,7 @@ mod tests;
 mod text;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus, ObstacleKind};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{has_leftover_cluster, is_unreached_by_majority};
@@ -61,15 +61,15 @@ pub enum Diagnosis<'a> {
         /// The problem. Never `Healthy`.
         condition: NodeCondition,
     },
-    /// The cluster has not formed, because some nodes do not reach each other. The usual cause is a
-    /// wrong address in a node list.
+    /// The cluster has not formed, because these links fail, whose nodes may not run yet.
+    Awaited(Vec<FailedLink<'a>>),
+    /// The cluster has not formed, although the nodes of this problem run. The usual cause is a wrong
+    /// address in a node list.
     NotFormed {
-        /// What would be wrong if all addresses were right.
+        /// What it would mean in a cluster that has formed.
         problem: Box<Self>,
-        /// The links that fail, with the addresses that were tried.
+        /// The links to the absent nodes, with the addresses that were tried.
         links: Vec<FailedLink<'a>>,
-        /// What a node that hears from no other one suspects.
-        guess: Option<&'a str>,
     },
     /// Something responds at this member's address, but not as that member.
     Foreign(&'a NodeStatus),
@@ -90,16 +90,9 @@ pub enum Diagnosis<'a> {
         nodes: Vec<&'a NodeName>,
         /// How to start them.
         start: Step,
-        /// What helps if they never come back.
-        loss: Loss,
     },
     /// Some nodes are silent on both ports, so it is unknown whether they run.
-    Silent {
-        /// The nodes that are silent.
-        nodes: Vec<&'a NodeName>,
-        /// What helps if they never come back.
-        loss: Loss,
-    },
+    Silent(Vec<&'a NodeName>),
     /// One node cannot reach another, although both run.
     BrokenLink(FailedLink<'a>),
     /// This node reaches a working majority, but has no quorum.
@@ -127,19 +120,6 @@ pub enum Diagnosis<'a> {
     StrayServer(&'a ClientError),
     /// Members were not asked. This has the value for `--servers`.
     NeedsToken(&'a str),
-}
-
-/// What helps if absent nodes never come back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
-    /// The others have a quorum, or no remedy is safe to suggest.
-    NoAdvice,
-    /// The others are a majority of a cluster that has not formed yet.
-    ShortenList,
-    /// The others are no majority of such a cluster.
-    LocalTrial,
-    /// The others are no majority of their cluster.
-    Recover,
 }
 
 /// Returns the most important problem in `seen`, or `None` if there is nothing to say.
@@ -236,24 +216,20 @@ fn missing_links<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Optio
     let problem = absent_nodes(seen, status)?;
     // A node that hears nothing from any other knows more about its network.
     let guess = match &problem {
-        Diagnosis::Silent { nodes, .. } if nodes.len() + 1 == status.nodes.len() => {
+        Diagnosis::Silent(nodes) if nodes.len() + 1 == status.nodes.len() => {
             obstacle(seen, ObstacleKind::Guessed)
         }
         _ => None,
     };
-    if status.cluster_uuid.is_some() || matches!(problem, Diagnosis::Frozen(_)) {
-        return Some(guess.unwrap_or(problem));
-    }
     let absent = status.nodes.iter().filter(|node| seen.absence(node).is_some());
-    let mut links = absent.filter_map(|node| seen.failed_link_to(&node.id)).collect_vec();
-    if links.is_empty() {
-        links.extend(seen.broken_link());
-    }
-    let guess = match guess {
-        Some(Diagnosis::Obstacle { text, .. }) => Some(text),
-        _ => None,
-    };
-    Some(Diagnosis::NotFormed { problem: Box::new(problem), links, guess })
+    let links = absent.filter_map(|node| seen.failed_link_to(&node.id)).collect();
+    Some(match (guess, problem) {
+        (Some(guess), _) => guess,
+        (None, problem @ Diagnosis::Frozen(_)) => problem,
+        (None, problem) if status.cluster_uuid.is_some() => problem,
+        (None, Diagnosis::Stopped { .. } | Diagnosis::Silent(_)) => Diagnosis::Awaited(links),
+        (None, problem) => Diagnosis::NotFormed { problem: Box::new(problem), links },
+    })
 }
 
 /// Returns the most telling way in which a node is absent, or else a broken link.
@@ -282,41 +258,13 @@ fn absent_nodes<'a>(seen: &'a Observations, status: &'a ClusterStatus) -> Option
         return Some(Diagnosis::Blocked { nodes: blocked, ports, stopped });
     }
     if !stopped.is_empty() {
-        let (start, loss) = (start_step(status, &stopped), loss(status, &stopped));
-        return Some(Diagnosis::Stopped { nodes: stopped, start, loss });
+        return Some(Diagnosis::Stopped { start: Step::start(status, &stopped), nodes: stopped });
     }
     let silent = names(Absence::Silent);
     if !silent.is_empty() {
-        return Some(Diagnosis::Silent { loss: loss(status, &silent), nodes: silent });
+        return Some(Diagnosis::Silent(silent));
     }
     seen.broken_link().map(Diagnosis::BrokenLink)
-}
-
-/// Returns how to start the `stopped` nodes.
-fn start_step(status: &ClusterStatus, stopped: &[&NodeName]) -> Step {
-    let names = stopped.iter().copied().cloned().collect();
-    if status.cluster_uuid.is_none() {
-        Step::StartWithList(names)
-    } else if status.nodes.iter().map(|node| &node.ip).all_unique() {
-        Step::Start(names)
-    } else {
-        Step::StartOnOneMachine(names.iter().map(NodeRef::named).collect())
-    }
-}
-
-fn loss(status: &ClusterStatus, absent: &[&NodeName]) -> Loss {
-    let is_formed = status.cluster_uuid.is_some();
-    let voters = status.nodes.iter().filter(|node| node.voter || !is_formed).collect_vec();
-    let present = voters.iter().filter(|node| !absent.contains(&&node.id)).count();
-    let is_majority = present * 2 > voters.len();
-    let has_member = status.nodes.iter().any(|node| node.raft_id.is_some());
-    if is_formed && !is_majority && !voters.is_empty() {
-        Loss::Recover
-    } else if !is_formed && !has_member {
-        if is_majority { Loss::ShortenList } else { Loss::LocalTrial }
-    } else {
-        Loss::NoAdvice
-    }
 }
 
 /// Explains why a cluster whose members reach each other is not healthy.

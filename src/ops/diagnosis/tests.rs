@@ -50,7 +50,7 @@ fn observed(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> Observa
 }
 
 fn text(statuses: &[ClusterStatus], ports: &[(&str, ClientPort)]) -> String {
-    diagnose(&observed(statuses, ports)).map_or(String::new(), |it| it.paragraphs().join(" "))
+    diagnose(&observed(statuses, ports)).map_or(String::new(), |it| it.to_string())
 }
 
 fn responds(status: ClusterStatus) -> ClientPort {
@@ -75,7 +75,7 @@ fn each_node_with_an_injected_fault_is_named_once() {
     }
     assert_begins(
         &text(&statuses, &[]),
-        "n2 has the injected fault isolate. n3 has the injected fault isolate. To end",
+        "n2 has the injected fault isolate and n3 has the injected fault isolate; to end",
     );
 }
 
@@ -92,18 +92,14 @@ fn only_a_node_whose_machine_refuses_connections_is_to_be_started() {
         (Silent, ClientPort::Responds(None), "n3 runs, but"),
         (Silent, responds(stuck), "n3 is frozen"),
         (Silent, ClientPort::Hangs, "n3 is frozen"),
-        (
-            Silent,
-            ClientPort::Silent,
-            "n3 is silent on both ports (for clients and for Raft), so it is unknown whether it runs",
-        ),
+        (Silent, ClientPort::Silent, "n3 is silent: its machine may be off"),
         (Silent, ClientPort::Foreign, "Something responds at the address of n3"),
         (Rejected, ClientPort::Responds(None), "Something responds at the address of n3"),
     ] {
         let others = ["n1", "n2"].map(|own| status(own, &[("n3", raft_port)]));
         let text = text(&others, &[("n3", client_port)]);
         assert_begins(&text, start);
-        assert_eq!(text.contains("To start"), start == "n3 is down", "{text}");
+        assert_eq!(text.contains("to start"), start == "n3 is down", "{text}");
     }
 }
 
@@ -113,7 +109,7 @@ fn node_that_sends_requests_runs_although_both_of_its_ports_refuse() {
     own.nodes[2].sends_requests = true;
     let text = text(&[own], &[("n3", ClientPort::Refuses)]);
     assert_begins(&text, "n3 runs, but");
-    assert!(text.contains("TCP ports 5001 and 8081") && text.contains("MTU"), "{text}");
+    assert!(text.contains("TCP ports 5001 and 8081"), "{text}");
 }
 
 #[test]
@@ -139,15 +135,15 @@ fn two_blocked_nodes_or_a_blocked_and_a_stopped_one_are_both_named() {
     assert_begins(&text(&n1, &[("n2", n2), ("n3", n3.clone())]), "n2 and n3 run, but");
     let mixed = text(&n1, &[("n2", ClientPort::Refuses), ("n3", n3)]);
     assert_begins(&mixed, "n3 runs, but");
-    assert!(mixed.ends_with("Also start n2, which is down."), "{mixed}");
+    assert!(mixed.ends_with("Also start n2, which is down"), "{mixed}");
 }
 
 #[test]
 fn single_broken_link_is_named() {
     let n1 = status("n1", &[("n3", LinkFailure::Silent)]);
     let text = text(&[n1, status("n2", &[]), status("n3", &[])], &[]);
-    assert_begins(&text, "n1 cannot reach n3 at 10.0.0.9:5001, although both run.");
-    assert!(text.contains("firewalls") && text.contains("MTU"), "{text}");
+    assert_begins(&text, "n1 cannot reach n3 at 10.0.0.9:5001, although both run;");
+    assert!(text.contains("firewalls"), "{text}");
 }
 
 #[test]
@@ -155,10 +151,10 @@ fn guess_of_a_lone_node_counts_only_if_all_others_are_silent() {
     let mut own = status("n1", &[("n2", LinkFailure::Silent), ("n3", LinkFailure::Silent)]);
     let ports = |port: ClientPort| [("n2", port.clone()), ("n3", port)];
     for (kind, port, start) in [
-        (ObstacleKind::Guessed, ClientPort::Silent, "n1: the node's text."),
+        (ObstacleKind::Guessed, ClientPort::Silent, "n1: the node's text"),
         (ObstacleKind::Guessed, ClientPort::Refuses, "n2 and n3 are down"),
         (ObstacleKind::Waiting, ClientPort::Silent, "n2 and n3 are silent"),
-        (ObstacleKind::Known, ClientPort::Refuses, "n1: the node's text."),
+        (ObstacleKind::Known, ClientPort::Refuses, "n1: the node's text"),
     ] {
         own.obstacle = Some(Obstacle { kind, text: "the node's text".to_owned() });
         assert_begins(&text(std::slice::from_ref(&own), &ports(port)), start);
@@ -171,7 +167,7 @@ fn failed_disk_explains_a_stopped_node() {
     own.nodes[2].condition = Some(NodeCondition::FailedDisk);
     assert_begins(
         &text(&[own], &[("n3", ClientPort::Refuses)]),
-        "n3 reports a problem: failed disk.",
+        "n3 reports a problem: failed disk;",
     );
 }
 
@@ -194,7 +190,7 @@ fn node_without_data_advises_no_recovery_while_the_others_are_a_majority() {
     assert!(!wiped.needs_recovery());
     assert_begins(&text(&[wiped.clone()], &[]), "n1 is down");
     wiped.lost_data.push(name("n2"));
-    assert!(text(&[wiped], &[]).contains("only a recovery helps"));
+    assert!(text(&[wiped], &[]).contains("The majority is lost"));
 }
 
 #[test]
@@ -202,7 +198,7 @@ fn text_of_a_node_is_shown_whole() {
     let mut own = status("n1", &[]);
     let long = ["A sentence"; 9].join(". ");
     own.obstacle = Some(Obstacle { kind: ObstacleKind::Known, text: long.clone() });
-    assert_eq!(text(&[own], &[]), format!("n1: {long}."));
+    assert_eq!(text(&[own], &[]), format!("n1: {long}"));
 }
 
 #[test]
@@ -210,16 +206,16 @@ fn stopped_member_is_started_without_a_flag_that_begins_a_ledger() {
     let mut own = status("n1", &[("n3", LinkFailure::Refused)]);
     let ports = [("n3", ClientPort::Refuses)];
     let on_one_machine = text(std::slice::from_ref(&own), &ports);
-    assert!(on_one_machine.ends_with("run `stegcluster serve --id n3`."), "{on_one_machine}");
+    assert!(on_one_machine.ends_with("run `stegcluster serve --id n3`"), "{on_one_machine}");
     for (node, number) in own.nodes.iter_mut().zip(1..) {
         node.ip = format!("10.0.0.{number}");
     }
     let on_three = text(&[own], &ports);
-    assert!(on_three.ends_with("run `stegcluster serve` on its machine."), "{on_three}");
+    assert!(on_three.ends_with("run `stegcluster serve` on its machine"), "{on_three}");
 }
 
 #[test]
-fn member_that_responds_as_another_cluster_is_to_be_invited() {
+fn member_that_responds_as_another_cluster_is_sent_to_the_manual() {
     let own = status("n1", &[("n3", LinkFailure::Rejected)]);
     let mut single = status("n3", &[]);
     single.cluster_uuid = Some(ClusterUuid(uuid::Uuid::max()));
@@ -228,7 +224,7 @@ fn member_that_responds_as_another_cluster_is_to_be_invited() {
     // If the user has named both, either may be the most current one.
     for text in [unverified, text(&[own.clone(), single.clone()], &[]), text(&[single, own], &[])] {
         assert_begins(&text, "The node at the address of n3 belongs to another cluster");
-        assert!(text.find("start-over").unwrap() < text.find("members invite n3").unwrap());
+        assert!(text.ends_with("see \"A second ledger\" in repair.md"), "{text}");
     }
 }
 
@@ -252,9 +248,13 @@ fn cluster_that_does_not_form_is_sent_to_its_list_with_the_address_that_was_trie
             texts.push(text(&[unformed("n1", &[]), mistyped], &[]));
         }
         for text in texts {
-            let advice = text.split_once("First ").map(|(_, advice)| advice).unwrap_or_default();
-            assert_begins(advice, "compare the addresses in the node list");
-            assert!(text.contains("n1 at 10.0.0.11:5001") && !text.contains("MTU"), "{text}");
+            let (cause, advice) = text.split_once("; ").unwrap();
+            if cause.starts_with("No response has come yet") {
+                assert_begins(advice, "run `serve` on each missing machine");
+            } else {
+                assert_begins(advice, "compare the addresses in the node list");
+            }
+            assert!(cause.contains("n1 at 10.0.0.11:5001"), "{text}");
         }
     }
 }

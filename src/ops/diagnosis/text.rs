@@ -1,180 +1,182 @@
-//! Words a [`Diagnosis`]: the cause, and then what helps.
+//! Words a [`Diagnosis`]: its cause, and after a semicolon the likeliest remedy. docs/repair.md has
+//! the rarer ones.
+
+use std::fmt;
 
 use itertools::Itertools as _;
 use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{LinkFailure, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_api::machine::{MTU_ADVICE, leftover_advice, unreached_advice};
+use stegcluster_api::machine::{ISOLATION_ADVICE, leftover_advice, unreached_advice};
 
-use super::{ClientPort, Diagnosis, FailedLink, Loss, NoSource};
+use super::{ClientPort, Diagnosis, FailedLink, NoSource};
 use crate::client::{missing_files_advice, recovery_advice};
 use crate::health::address;
-use crate::own_node::not_found;
 
-const SEE_DIVERGED: &str = "Keep all data directories, and see \"Diverged ledgers\" in \
-    repair.md, which is in the directory docs of stegcluster's source repository";
+const SEE_DIVERGED: &str = "keep all data directories, and see \"Diverged ledgers\" in repair.md";
+const SEE_SECOND_LEDGER: &str = "see \"A second ledger\" in repair.md";
+const THAW: &str = "a freeze from a drill ends by itself. Otherwise resume the process with the \
+    signal CONT, or restart it";
 
-/// The parts of a text about nodes that do not reach each other, each without its full stop.
-struct LinkText {
-    fact: String,
-    /// A command to the reader, which begins with a small letter.
-    remedy: String,
-    /// What else may be necessary.
-    postscript: Option<String>,
+impl fmt::Display for Diagnosis<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.parts() {
+            (cause, Some(hint)) => write!(f, "{cause}; {hint}"),
+            (text, None) => f.write_str(&text),
+        }
+    }
 }
 
 impl Diagnosis<'_> {
-    /// Returns the cause, and then what helps. Each paragraph ends with a full stop. A text from a
-    /// node is one paragraph, as it is.
-    pub fn paragraphs(&self) -> Vec<String> {
-        self.parts().into_iter().map(|part| part + ".").collect()
-    }
-
-    #[allow(clippy::too_many_lines, reason = "a table with one text for each diagnosis")]
-    fn parts(&self) -> Vec<String> {
-        match self {
-            Self::NoSource { cause, is_verified } => no_source(cause, *is_verified),
-            Self::MissingFiles(nodes) => vec![missing_files_advice(nodes)],
-            Self::OtherCluster(node) => other_cluster(node),
-            Self::DifferentClusters(clusters) => vec![
+    /// Returns the cause and the hint. A text from elsewhere may have its own hint.
+    #[expect(clippy::too_many_lines, reason = "a table with one text for each diagnosis")]
+    fn parts(&self) -> (String, Option<String>) {
+        let (cause, hint): (String, String) = match self {
+            Self::NoSource { cause, is_verified } => return (no_source(cause, *is_verified), None),
+            Self::MissingFiles(nodes) => return (missing_files_advice(nodes), None),
+            Self::NeedsRecovery(lost_data) => return (recovery_advice(lost_data), None),
+            Self::Obstacle { node, text } => return (format!("{node}: {text}"), None),
+            Self::Unreached(own) => return (unreached_advice(own), None),
+            Self::Warning { text, others: 0 } => return ((*text).to_owned(), None),
+            Self::Warning { text, others } => {
+                let more = counted(*others, "more warning");
+                return (format!("{text}\n--json shows {more}"), None);
+            }
+            Self::OtherCluster(node) => (
+                format!("The node at the address of {node} belongs to another cluster, with another ledger"),
+                SEE_SECOND_LEDGER.into(),
+            ),
+            Self::DifferentClusters(clusters) => (
                 format!(
                     "The nodes that respond belong to different clusters, each with its own ledger: {}",
-                    clusters.iter().map(|nodes| ledger_size(nodes)).join("; ")
-                ),
-                "To see one of these clusters, give only the addresses of its nodes with --servers"
-                    .into(),
-                format!(
-                    "If they should be one cluster, decide which ledger you want to keep. For \
-                     each node that has a different ledger, make a backup with --servers and its \
-                     address, and {}",
-                    Step::SetAside(NodeRef::default())
+                    clusters.iter().map(|nodes| ledger_size(nodes)).join(", while ")
                 ),
                 format!(
-                    "Do this for all of those nodes before you start any of them again. A node \
-                     that you start with --cluster-secret-file (or `secret_file:`) then joins by \
-                     itself. For any other node, {}",
-                    Step::InviteBack(NodeRef::default())
+                    "name the nodes of only one with --servers. If they should be one cluster, \
+                     {SEE_SECOND_LEDGER}"
                 ),
-            ],
-            Self::LeftoverCluster(node) => vec![format!(
-                "The data directory of {node} belongs to another cluster, whose nodes all ran on one \
-                 machine; {}",
-                leftover_advice(NodeRef::named(node))
-            )],
-            Self::InjectedFaults(nodes) => injected_faults(nodes),
-            Self::NeedsRecovery(lost_data) => vec![recovery_advice(lost_data)],
-            Self::Obstacle { node, text } => vec![format!("{node}: {text}")],
-            Self::DivergedLedgers => {
-                vec![
-                    "The nodes' ledgers have diverged: they should have the same records, but \
-                    they do not"
-                        .into(),
-                    SEE_DIVERGED.into(),
-                ]
-            }
-            Self::TwoLeaders => vec![
-                "Two nodes lead in the same term, which means that both have won the same \
-                 election. That must never happen, and their ledgers may differ now"
+            ),
+            Self::LeftoverCluster(node) => (
+                format!(
+                    "The data directory of {node} belongs to another cluster, whose nodes all ran on \
+                     one machine"
+                ),
+                leftover_advice(NodeRef::named(node)),
+            ),
+            Self::InjectedFaults(nodes) => (
+                listed(&nodes.iter().map(|node| injected_faults(node)).collect_vec()),
+                "to end a fault, press Restore in the dashboard, or POST /admin/faults/end on its \
+                 node with an admin token"
                     .into(),
+            ),
+            Self::DivergedLedgers => (
+                "The nodes' ledgers have diverged: they should have the same records, but they do not".into(),
                 SEE_DIVERGED.into(),
-            ],
-            Self::LostData(node) => vec![
+            ),
+            Self::TwoLeaders => (
+                "Two nodes lead in the same term, which must never happen, so their ledgers may differ".into(),
+                SEE_DIVERGED.into(),
+            ),
+            Self::LostData(node) => (
                 format!("{node} seems to have lost its data"),
-                format!("To bring it back, {}", invite(node)),
-            ],
+                format!("to bring it back, {}", Step::Invite(Some((*node).clone()))),
+            ),
             Self::Unhealthy { node, condition } => {
-                vec![format!("{node} reports a problem: {condition}"), remedy(*condition).into()]
+                (format!("{node} reports a problem: {condition}"), remedy(*condition).into())
             }
-            Self::NotFormed { problem, links, guess } => not_formed(problem, links, *guess),
-            Self::Foreign(node) => {
-                let LinkText { fact, remedy, .. } = foreign(node);
-                let lost = format!("If {} has lost its data, {}", node.id, invite(&node.id));
-                vec![fact, format!("To find out why, {remedy}"), lost]
+            Self::Awaited(links) => (
+                format!(
+                    "No response has come yet from {}",
+                    listed(&links.iter().map(|link| tried(link.to)).collect_vec())
+                ),
+                format!("{}. If the nodes run, {ISOLATION_ADVICE}", Step::StartWithList(Vec::new())),
+            ),
+            Self::NotFormed { problem, links } => {
+                let (mut cause, hint) = problem.parts();
+                for FailedLink { from, to } in links {
+                    cause += &format!(". {from} has tried {}", tried(to));
+                }
+                let hint = hint.unwrap_or_default();
+                (cause, format!("{}. If they are right, {hint}", Step::CompareList))
             }
-            Self::Frozen(nodes) => vec![
+            Self::Foreign(node) => (
+                foreign(node),
+                format!("to find out why, run `stegcluster status` on the machine of {}", node.id),
+            ),
+            Self::Frozen(nodes) => (
                 format!(
                     "{} frozen or overloaded: connections are accepted, but get no response",
                     subject(nodes, "is", "are")
                 ),
+                THAW.into(),
+            ),
+            Self::Blocked { nodes, ports, stopped } => blocked(nodes, ports, stopped),
+            Self::BrokenLink(FailedLink { from, to }) => (
+                format!("{from} cannot reach {}, although both run", tried(to)),
+                format!("let TCP port {} through the firewalls between their machines", to.raft_port),
+            ),
+            Self::Stopped { nodes, start } => (
                 format!(
-                    "A freeze from `kill-leader`, the drill or the dashboard ends by itself. \
-                     Otherwise, resume {} with `kill -CONT`, or restart it",
-                    plural(nodes, "its process", "each process")
+                    "{} down: nothing listens on {} ports",
+                    subject(nodes, "is", "are"),
+                    plural(nodes, "its", "their")
                 ),
-            ],
-            Self::Blocked { nodes, ports, stopped } => {
-                behind_firewall(blocked(nodes, ports, stopped))
-            }
-            Self::BrokenLink(link) => behind_firewall(broken_link(*link)),
-            Self::Stopped { nodes, start, loss } => {
-                let purpose = format!("To start {}", plural(nodes, "it", "them"));
-                stopped(nodes, start, *loss).with_purpose(&purpose)
-            }
-            Self::Silent { nodes, loss } => silent(nodes, *loss).with_purpose("To find out"),
-            Self::Unreached(own) => vec![unreached_advice(own)],
-            Self::NoLeader => vec![
+                format!("to start {}, {start}", plural(nodes, "it", "them")),
+            ),
+            Self::Silent(nodes) => (
+                format!(
+                    "{} silent: {} may be off, have another address, or be behind a firewall",
+                    subject(nodes, "is", "are"),
+                    plural(nodes, "its machine", "their machines")
+                ),
+                "to find out, run `stegcluster status` there".into(),
+            ),
+            Self::NoLeader => (
                 "The nodes reach each other, but have no working leader yet".into(),
-                "Try again in a few seconds".into(),
-                format!(
-                    "If this lasts, their logs say why; on a very slow network, {}",
-                    Step::UseWanTimings
-                ),
-            ],
-            Self::CatchingUp(node) => vec![
-                format!("{node} is catching up with the leader"),
-                "Wait until `stegcluster status` shows 0 in its column LAG".into(),
-            ],
-            Self::Settling => vec![
+                format!("try again in a few seconds. On a very slow network, {}", Step::UseWanTimings),
+            ),
+            Self::CatchingUp(node) => (format!("{node} is catching up with the leader"), wait()),
+            Self::Settling => (
                 "The cluster is still adapting to a change of its leader, its members or the \
                  connections between them"
                     .into(),
-                "Try again in a few seconds".into(),
-            ],
-            Self::Warning { text, others: 0 } => vec![(*text).to_owned()],
-            Self::Warning { text, others } => vec![
-                (*text).to_owned(),
-                format!("`stegcluster status --json` shows {}", counted(*others, "more warning")),
-            ],
-            Self::MixedVersions(versions) => vec![
+                wait(),
+            ),
+            Self::MixedVersions(versions) => (
                 format!("The nodes run different versions: {}", versions.join(", ")),
-                "See \"Upgrade\" in operate.md".into(),
-            ],
-            Self::Invited(node) => vec![
+                "see \"Upgrade\" in operate.md".into(),
+            ),
+            Self::Invited(node) => (
                 format!("{node} is invited, and has not joined"),
-                format!("To withdraw that, {}", Step::Remove(Some((*node).clone()))),
-            ],
-            Self::ClientPortClosed(node) => vec![
+                format!("to withdraw that, {}", Step::Remove(Some((*node).clone()))),
+            ),
+            Self::ClientPortClosed(node) => (
                 format!(
                     "{} works in the cluster, but this machine gets no status from {}",
                     node.id,
                     address(node, node.http_port)
                 ),
-                "If clients need that node, check that address, its certificate if it has one, and \
+                "if clients need that node, check that address, its certificate if it has one, and \
                  the firewall"
                     .into(),
-            ],
-            Self::StrayServer(error) => vec![
+            ),
+            Self::StrayServer(error) => (
                 format!("One server sent no status, and is not the address of a member ({error})"),
-                "If that address belongs to a node that has not joined yet, start that node. If \
-                 the node was removed or has moved, correct cluster.yaml or --servers"
+                "start its node, or correct cluster.yaml or --servers".into(),
+            ),
+            Self::NeedsToken(servers) => (
+                "The warnings of the other members are missing here, because your token goes only to \
+                 trusted nodes"
                     .into(),
-            ],
-            Self::NeedsToken(servers) => vec![
-                "The warnings of the other members are missing here. Those members need your \
-                 token, and this command sends it only to nodes that it can trust"
-                    .into(),
-                format!("To see them, add --servers {servers}"),
-            ],
-        }
+                format!("to see them, add --servers {servers}"),
+            ),
+        };
+        (cause, Some(hint))
     }
 }
 
-impl LinkText {
-    /// Returns the parts, of which the remedy begins with `purpose`.
-    fn with_purpose(self, purpose: &str) -> Vec<String> {
-        let remedy = format!("{purpose}, {}", self.remedy);
-        [self.fact, remedy].into_iter().chain(self.postscript).collect()
-    }
+fn wait() -> String {
+    "to wait for that, run `stegcluster status --wait`".to_owned()
 }
 
 /// Returns `one` for a single item, and otherwise `many`.
@@ -183,7 +185,7 @@ fn plural<T>(items: &[T], one: &'static str, many: &'static str) -> &'static str
 }
 
 /// Returns `a`, `a and b`, or `a, b and c`.
-fn listed(items: &[impl std::fmt::Display]) -> String {
+fn listed(items: &[impl fmt::Display]) -> String {
     match items {
         [others @ .., last] if !others.is_empty() => {
             format!("{} and {last}", others.iter().join(", "))
@@ -197,60 +199,44 @@ fn subject(nodes: &[&NodeName], one: &'static str, many: &'static str) -> String
     format!("{} {}", listed(nodes), plural(nodes, one, many))
 }
 
-fn invite(node: &NodeName) -> Step {
-    Step::Invite(Some(node.clone()))
+/// Returns the name of `node`, with the Raft address at which another node has tried it.
+fn tried(node: &NodeStatus) -> String {
+    format!("{} at {}", node.id, address(node, node.raft_port))
 }
 
-fn injected_faults(nodes: &[&NodeStatus]) -> Vec<String> {
-    let describe = |node: &&NodeStatus| {
-        let faults = node.faults.iter().unique_by(ToString::to_string).join(" and ");
-        format!("{} has the injected fault {faults}", node.id)
-    };
-    let remedy = "To end a fault, press Restore in the dashboard, or POST /admin/faults/end on its \
-                  node with an admin token";
-    nodes.iter().map(describe).chain([remedy.to_owned()]).collect()
+fn injected_faults(node: &NodeStatus) -> String {
+    let faults = node.faults.iter().unique_by(ToString::to_string).join(" and ");
+    format!("{} has the injected fault {faults}", node.id)
 }
 
-fn no_source(cause: &NoSource, is_verified: bool) -> Vec<String> {
+fn no_source(cause: &NoSource, is_verified: bool) -> String {
     match cause {
-        NoSource::NoNode(own) => not_found(own).into(),
-        NoSource::AccessDenied(error) | NoSource::Unusable(error) => vec![error.clone()],
-        NoSource::OwnNodeDown(own) if is_verified => {
-            vec!["your own node does not respond".into(), own.to_string()]
-        }
-        NoSource::OwnNodeDown(own) => vec![
+        NoSource::NoNode(own) => own.not_found(),
+        NoSource::AccessDenied(error) | NoSource::Unusable(error) => error.clone(),
+        NoSource::OwnNodeDown(own) if is_verified => own.after("your own node does not respond"),
+        NoSource::OwnNodeDown(own) => own.after(
             "Your own node does not respond, so this command could not verify that the other \
-             addresses still belong to your cluster"
-                .into(),
-            own.to_string(),
-        ],
+             addresses still belong to your cluster",
+        ),
         NoSource::NoResponse { errors, unasked_node } => {
             let all_are = |wanted| errors.iter().all(|error| ClientPort::after(error) == wanted);
-            let advice = if !is_verified {
-                "This command could not verify that the other addresses still belong to your \
+            let hint = if !is_verified {
+                "this command could not verify that the other addresses still belong to your \
                  cluster. If you are sure of a member's address, give it with --servers"
                     .to_owned()
             } else if all_are(ClientPort::Refuses) {
-                format!(
-                    "Nothing listens there. If the addresses are right, start the nodes: {}",
-                    Step::Start(Vec::new())
-                )
+                format!("if the addresses are right, {}", Step::Start(Vec::new()))
             } else if all_are(ClientPort::Hangs) {
-                "The process there is frozen or overloaded. A freeze from `kill-leader`, the \
-                 drill or the dashboard ends by itself. Otherwise, resume it with `kill -CONT`, \
-                 or restart it"
-                    .to_owned()
+                format!("the process there is frozen or overloaded, and {THAW}")
             } else if let Some(address) = unasked_node {
                 // After a move to another network, a config file has the old addresses.
                 format!(
-                    "A node runs on this machine, and `stegcluster status --servers {address}` shows \
-                     what it sees"
+                    "to ask the node on this machine, run `stegcluster status --servers {address}`"
                 )
             } else {
-                "Run `stegcluster status` on a node's own machine, which shows whether the node runs"
-                    .to_owned()
+                "to see whether a node runs, run `stegcluster status` on its own machine".to_owned()
             };
-            vec![errors.iter().join("; "), advice]
+            format!("{}; {hint}", errors.iter().join(", "))
         }
     }
 }
@@ -261,169 +247,47 @@ fn ledger_size(nodes: &[&NodeStatus]) -> String {
     format!("{} {}", subject(&names, "has", "have"), counted(records, "record"))
 }
 
-fn other_cluster(node: &NodeName) -> Vec<String> {
-    vec![
-        format!(
-            "The node at the address of {node} belongs to another cluster, with another ledger"
-        ),
-        format!(
-            "Run `stegcluster status` on the machine of {node}. If it lists the same members as \
-             here, {node} only has another address now. In that case keep its data, and skip the \
-             rest of this advice"
-        ),
-        format!(
-            "If it shows {node} alone, {node} has lost its data and has begun a new ledger. Make \
-             a backup there if that ledger has records that you need. Next, {}",
-            Step::SetAside(NodeRef::named(node))
-        ),
-        format!("Then {}", invite(node)),
-    ]
-}
-
-/// Sends the reader to the node list first, and only then to the remedy for `problem`.
-fn not_formed(
-    problem: &Diagnosis<'_>,
-    links: &[FailedLink<'_>],
-    guess: Option<&str>,
-) -> Vec<String> {
-    let mut text = match problem {
-        Diagnosis::Foreign(node) => foreign(node),
-        Diagnosis::Blocked { nodes, ports, stopped } => blocked(nodes, ports, stopped),
-        Diagnosis::Stopped { nodes, start, loss } => stopped(nodes, start, *loss),
-        Diagnosis::Silent { nodes, loss } => silent(nodes, *loss),
-        Diagnosis::BrokenLink(link) => broken_link(*link),
-        _ => return problem.parts(),
-    };
-    // The sentence about a broken link has its address already.
-    if !links.is_empty() && !matches!(problem, Diagnosis::BrokenLink(_)) {
-        let attempt = |FailedLink { from, to }: &FailedLink<'_>| {
-            format!("{from} has tried {} at {}", to.id, address(to, to.raft_port))
-        };
-        text.fact += &format!(". {}", listed(&links.iter().map(attempt).collect_vec()));
+fn blocked(nodes: &[&NodeName], ports: &[u16], stopped: &[&NodeName]) -> (String, String) {
+    let cause = format!(
+        "{}, but no other node reaches {}",
+        subject(nodes, "runs", "run"),
+        plural(nodes, "its Raft port", "their Raft ports")
+    );
+    let mut hint = format!(
+        "let TCP {} {} through the firewall of {}",
+        plural(ports, "port", "ports"),
+        listed(ports),
+        plural(nodes, "its machine", "each of their machines")
+    );
+    if !stopped.is_empty() {
+        let verb = plural(stopped, "is", "are");
+        hint += &format!(". Also start {}, which {verb} down", listed(stopped));
     }
-    let remedy = match guess {
-        Some(guess) => format!("If the addresses are right: {guess}"),
-        None => format!("If the addresses are right, {}", text.remedy),
-    };
-    let compare = format!("First {}", Step::CompareList);
-    [text.fact, compare, remedy].into_iter().chain(text.postscript).collect()
+    (cause, hint)
 }
 
-/// Words a problem of a cluster that has worked at these addresses.
-fn behind_firewall(text: LinkText) -> Vec<String> {
-    let remedy = format!("First {}; {MTU_ADVICE}", text.remedy);
-    [text.fact, remedy].into_iter().chain(text.postscript).collect()
-}
-
-fn blocked(nodes: &[&NodeName], ports: &[u16], stopped: &[&NodeName]) -> LinkText {
-    let also_stopped =
-        || format!("Also start {}, which {} down", listed(stopped), plural(stopped, "is", "are"));
-    LinkText {
-        fact: format!(
-            "{}, but no other node reaches {}",
-            subject(nodes, "runs", "run"),
-            plural(nodes, "its Raft port", "their Raft ports")
-        ),
-        remedy: format!(
-            "let TCP {} {} through the firewall of {}",
-            plural(ports, "port", "ports"),
-            listed(ports),
-            plural(nodes, "its machine", "each of their machines")
-        ),
-        postscript: (!stopped.is_empty()).then(also_stopped),
-    }
-}
-
-fn broken_link(FailedLink { from, to }: FailedLink<'_>) -> LinkText {
-    let tried = address(to, to.raft_port);
-    LinkText {
-        fact: format!("{from} cannot reach {} at {tried}, although both run", to.id),
-        remedy: format!(
-            "let TCP port {} through the firewalls between their machines",
-            to.raft_port
-        ),
-        postscript: None,
-    }
-}
-
-fn stopped(nodes: &[&NodeName], start: &Step, loss: Loss) -> LinkText {
-    LinkText {
-        fact: format!(
-            "{} down: nothing listens on {} ports",
-            subject(nodes, "is", "are"),
-            plural(nodes, "its", "their")
-        ),
-        remedy: start.to_string(),
-        postscript: last_resort(nodes, loss),
-    }
-}
-
-fn silent(nodes: &[&NodeName], loss: Loss) -> LinkText {
-    LinkText {
-        fact: format!(
-            "{} silent on both ports (for clients and for Raft), so it is unknown whether {}: {} \
-             may be off, have another address, or be behind a firewall",
-            subject(nodes, "is", "are"),
-            plural(nodes, "it runs", "they run"),
-            plural(nodes, "its machine", "their machines")
-        ),
-        remedy: "run `stegcluster status` there".to_owned(),
-        postscript: last_resort(nodes, loss),
-    }
-}
-
-fn foreign(node: &NodeStatus) -> LinkText {
-    let name = &node.id;
+fn foreign(node: &NodeStatus) -> String {
     let detail = match (&node.last_error, node.link_failure) {
-        (Some(error), Some(LinkFailure::Rejected)) => error.clone(),
+        (Some(error), Some(LinkFailure::Rejected)) => error.split("; ").take(1).collect(),
         _ => format!("another node or program has {}", address(node, node.http_port)),
     };
-    LinkText {
-        fact: format!(
-            "Something responds at the address of {name}, but not as that member ({detail})"
-        ),
-        remedy: format!(
-            "run `stegcluster status` on the machine of {name}, and check that its node has this \
-             name and this address. If the nodes run with --cluster-secret-file, also check that \
-             this file is the same on all machines"
-        ),
-        postscript: None,
-    }
-}
-
-/// Returns a sentence for the case that `nodes` never come back.
-fn last_resort(nodes: &[&NodeName], loss: Loss) -> Option<String> {
-    Some(match loss {
-        Loss::NoAdvice => return None,
-        Loss::ShortenList => format!(
-            "To form the cluster without {0}, shorten the node list on all machines. But if this \
-             cluster has worked before, keep the list and start {0}, because the ledger may be \
-             there",
-            listed(nodes)
-        ),
-        Loss::LocalTrial => format!("With only one machine, {} instead", Step::LocalTrial),
-        Loss::Recover => format!(
-            "Only if {} lost, {}",
-            plural(nodes, "its disk is", "their disks are"),
-            Step::RecoverAnywhere
-        ),
-    })
+    format!("Something responds at the address of {}, but not as that member ({detail})", node.id)
 }
 
 fn remedy(condition: NodeCondition) -> &'static str {
     match condition {
-        NodeCondition::FullDisk => "Free some space on its machine",
+        NodeCondition::FullDisk => "free some space on its machine",
         NodeCondition::SlowDisk | NodeCondition::StuckDisk => {
-            "Find out what else uses its disk, and whether that disk is failing"
+            "find out what else uses its disk, and whether that disk is failing"
         }
-        NodeCondition::FailedDisk => "Repair or replace its disk; the end of its log says how",
+        NodeCondition::FailedDisk => "repair or replace its disk, as the end of its log says",
         NodeCondition::CorruptDisk => {
-            "It rejoins by itself if it can; otherwise its log says what to do"
+            "it rejoins by itself if it can. Otherwise its log says what to do"
         }
-        NodeCondition::StuckRuntime => "If this lasts, restart it",
-        NodeCondition::NotReplicating => "Check the network between it and the leader",
+        NodeCondition::StuckRuntime => "if this lasts, restart it",
+        NodeCondition::NotReplicating => "check the network between it and the leader",
         NodeCondition::Healthy | NodeCondition::NoQuorum | NodeCondition::MissingFiles => {
-            "See its log"
+            "see its log"
         }
     }
 }

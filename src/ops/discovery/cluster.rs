@@ -13,10 +13,10 @@ use stegcluster_platform::net::dns;
 use stegcluster_platform::rt::sleep_blocking;
 
 use super::error::DiscoveryError;
-use super::fetch::{STATUS_DELAY, fetch_from_seeds, fetch_statuses};
-use crate::client::{ClientError, Provenance, Server, Servers, TransportError};
+use super::fetch::{STATUS_DELAY, STATUS_TIMEOUT, fetch_from_seeds, fetch_statuses};
+use crate::client::{ClientError, Provenance, Server, Servers};
 use crate::health::{self, StatusResult};
-use crate::own_node::{OwnNode, not_found};
+use crate::own_node::OwnNode;
 
 /// A discovered cluster, with the status or error of each server.
 #[derive(Clone)]
@@ -144,6 +144,37 @@ impl Cluster {
             self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
         });
         Self { choice: Arc::clone(&self.choice), ..cluster }
+    }
+
+    /// Returns the other members that the user's node has last known. Any device may have their
+    /// addresses now.
+    pub(crate) fn remembered_peers(&self) -> Option<Servers> {
+        let peers: Vec<Server> = match &self.origin {
+            SeedOrigin::StoppedNode(node) => node.peers.iter().flat_map(|it| it.parse()).collect(),
+            _ => self.best()?.nodes.iter().filter_map(|node| self.address(node)).collect(),
+        };
+        let peers = peers.into_iter().filter(|it| !self.seeds.iter().contains(it));
+        Some(self.seeds.with_list(peers)?.told_by(Provenance::Stranger))
+    }
+
+    /// Returns true if one of [`Self::remembered_peers`] claims with `status` to be of this cluster.
+    pub(crate) fn remembers(&self, status: &ClusterStatus) -> bool {
+        match &self.origin {
+            SeedOrigin::StoppedNode(node) => {
+                has_member(status, self.choice.ledger.cluster, &node.advertise)
+            }
+            _ => self.includes(status),
+        }
+    }
+
+    /// Finds this cluster without the user's own node. The result is for test data only. Returns
+    /// `None` if no other member responds.
+    pub fn via_remembered_peers(&self) -> Option<Self> {
+        let peers = self.remembered_peers()?.with_token(None);
+        let found =
+            Self::query(peers, self.origin.clone(), STATUS_TIMEOUT, |it| self.remembers(it));
+        found.best()?;
+        Some(Self { choice: Arc::clone(&self.choice), ..found })
     }
 
     /// Returns true if `server` may say who the members are, who leads, and whether there is a
@@ -336,12 +367,7 @@ impl Cluster {
             match errors.min_by_key(|error| error.is_unreachable()).cloned() {
                 Some(error) if error.is_unreachable() => DiscoveryError::Unreachable(error),
                 Some(error) => error.into(),
-                None => {
-                    let server = "no cluster found".to_owned();
-                    let cause =
-                        TransportError::Other(not_found(&OwnNode::of(&self.choice)).join(". "));
-                    ClientError::NotSent { server, cause }.into()
-                }
+                None => DiscoveryError::NoNode(OwnNode::of(&self.choice)),
             }
         })
     }

@@ -14,51 +14,45 @@ pub enum DiscoveryError {
     #[error("{first} and {second} belong to different clusters; choose one with --servers")]
     DifferentClusters { first: String, second: String },
     /// No server responded.
-    #[error("cannot reach the cluster; start its nodes, or check the addresses")]
-    Unreachable(#[source] ClientError),
+    #[error("cannot reach the cluster: {0}; start its nodes, or check the addresses")]
+    Unreachable(ClientError),
     /// The user's own node does not respond, and the other members have no TLS.
     #[error(
-        "your own node does not respond. {advice}. Without HTTPS, commands do not use the other \
-         members, because a stranger's machine may now have a member's address. If you are sure \
-         of a member's address, give it with --servers. That is enough for `bench`. Commands such \
-         as `mark` and `trace` also need a token from the nodes' --tokens file, unless the nodes \
-         run with --open. If you have no such token, you need your own node"
-    )]
+        "{}", advice.after("your own node does not respond"))]
     OwnNodeDown { advice: OwnNode },
+    /// No node runs on this host, and the user has named none.
+    #[error("{}", .0.not_found())]
+    NoNode(OwnNode),
     /// It is unknown which ledger the user means.
     #[error(transparent)]
     NoChoice(#[from] NoChoice),
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
-    #[error(
-        "the cluster would lose its quorum without its leader; {advice}, or use --allow-outage"
-    )]
+    #[error("the cluster would lose its quorum without its leader; {advice}")]
     WouldLoseQuorum { advice: String },
     /// The only nodes on this host belong to another user, or run in a container.
     #[error(
         "the node at {server} belongs to another user or runs in a container, so this command \
-         sends it no files, recipients' names or tokens. If you trust that node, add --servers \
+         sends it no files, recipients' names or tokens; if you trust that node, add --servers \
          {server}"
     )]
     NotOwnNode { server: String },
     /// The user's own node has no socket for HTTP, and no certificate.
     #[error(
-        "your node still runs an earlier version, to which this command cannot safely send files, \
-         names or tokens. To upgrade the node, {advice}"
+        "your node has not been restarted since the upgrade, so this command cannot safely send \
+         it files, names or tokens; {advice}"
     )]
     NoSocket { advice: String },
     /// The command needs all members, which demand a token that they must not get.
     #[error(
-        "this command uses all members, and they need your token. Without HTTPS it cannot verify \
-         who is at their addresses, so it sends the token only to your own node. Start the nodes \
-         with --tls-dir, or, if you trust these addresses, add --servers {servers}"
+        "this command uses all members, and without HTTPS it sends your token only to your own \
+         node; if you trust their addresses, add --servers {servers}"
     )]
     MembersNeedToken { servers: String },
     #[error(
-        "this command needs an admin token. Run it on the machine of a running member, {}. If the \
-         nodes run with --tokens, give an admin token with --token-file, and their addresses with \
-         --servers",
+        "this command needs an admin token; run it on the machine of a running member, {}, or \
+         give one with --token-file",
         Step::ActAsAdmin
     )]
     NoAdminToken,

@@ -159,7 +159,8 @@ impl Drill<'_> {
         };
         let Some(index) = find(STATUS_TIMEOUT).or_else(|| find(CONGESTED_STATUS_TIMEOUT)) else {
             return Err(DrillError::NotReady(format!(
-                "the leader {name} does not respond to this host; see `stegcluster status`"
+                "the leader {name} does not respond to this host; to see why, run `stegcluster \
+                 status`"
             )));
         };
         Ok(Victim { name, server: self.client.servers().nth(index).clone(), term: status.term })

@@ -303,7 +303,7 @@ mod tests {
             id: id("c"),
             ..history.operations().remove(0)
         });
-        let counts = RequestCounts { ok: 2, no_record: 1, failed: 1, unknown: 1, retried: 1 };
+        let counts = RequestCounts { ok: 1, no_record: 1, failed: 1, unknown: 1, retried: 1 };
         assert_eq!(history.counts(), counts);
         let writes = acked(&history.operations());
         assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));

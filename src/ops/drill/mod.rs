@@ -199,7 +199,7 @@ fn describe_absence(drill: &Drill<'_>) -> String {
     } else {
         format!("no response came from {}", silent.join(", "))
     };
-    format!("{problem}; `stegcluster status` says what to do")
+    format!("{problem}; to see why, run `stegcluster status`")
 }
 
 /// Returns the text of [`DrillSummary::unfinished`].

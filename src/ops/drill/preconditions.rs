@@ -4,7 +4,7 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 
-use crate::client::{Servers, SlowRequestHook, StopSignal};
+use crate::client::{Servers, SlowRequestHook, StopSignal, absence_advice};
 use crate::discovery::cluster::Cluster;
 use crate::discovery::error::DiscoveryError;
 use crate::discovery::fetch::{
@@ -55,14 +55,14 @@ impl Cluster {
         let voters = status.nodes.iter().filter(|node| node.voter);
         let (healthy, unhealthy): (Vec<_>, Vec<_>) = voters.partition(|node| node.healthy);
         if status.can_lose == 0 && !allow_outage {
-            let names: Vec<&str> = unhealthy.iter().map(|node| node.id.as_str()).collect();
-            let advice = match names.is_empty() {
-                true if healthy.len() > 2 => "fix what `stegcluster status` reports".to_owned(),
-                true => "add nodes".to_owned(),
+            let names = itertools::join(unhealthy.iter().map(|node| &node.id), ", ");
+            let advice = match unhealthy.is_empty() {
+                true if healthy.len() > 2 => "to see why, run `stegcluster status`".to_owned(),
+                true => "add nodes, or use --allow-outage".to_owned(),
                 false if unhealthy.iter().all(|node| node.is_catching_up()) => {
-                    format!("wait for {} to catch up", names.join(", "))
+                    format!("wait for {names} to catch up: run `stegcluster status --wait`")
                 }
-                false => format!("bring back {}", names.join(", ")),
+                false => absence_advice(status, &unhealthy),
             };
             return Err(DiscoveryError::WouldLoseQuorum { advice });
         }

@@ -245,7 +245,10 @@ mod tests {
         let totals = totals(closed(Some(4), interval));
         assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 12, 0));
         assert!(totals.failures.keys().all(|it| it.contains("connection refused")), "{totals:?}");
-        assert_eq!(totals.per_server[&0].failed, 12);
+        assert_eq!(
+            totals.per_responder[&crate::load::meter::Responder::Server(0)].counts.failed,
+            12
+        );
         assert!(totals.duration() >= 3 * interval, "{totals:?}");
     }
 

@@ -1,11 +1,11 @@
 //! Summarises the samples of a load, in constant memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
-use stegcluster_api::ident::counted;
+use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_platform::clock::{self, Instant};
 
 use super::generator::SampleSink;
@@ -26,32 +26,39 @@ const SLICES_MIN: u64 = 4;
 /// With fewer requests in an average slice, a chart would show only noise.
 const SLICE_REQUESTS_MIN: u64 = 3;
 
-/// Counts for one server.
+/// Who has ended a request.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Responder {
+    /// This node has served it.
+    Node(NodeName),
+    /// Its last attempt went to the server with this index, which may be a proxy.
+    Server(usize),
+}
+
+/// Counts for one [`Responder`].
 #[derive(Debug, Clone)]
 pub struct ServerStats {
-    /// Requests that succeeded on this server.
-    pub ok: u64,
-    /// Failed requests whose last attempt went to this server.
-    pub failed: u64,
+    /// Its requests, by outcome.
+    pub counts: RequestCounts,
     /// Time from when a successful request was due until its response.
     pub latency: LatencyHistogram,
 }
 
 impl Default for ServerStats {
     fn default() -> Self {
-        Self { ok: 0, failed: 0, latency: LatencyHistogram::new(2) }
+        Self { counts: RequestCounts::default(), latency: LatencyHistogram::new(3) }
     }
 }
 
 /// The deployment guide's criterion: less than this share of the requests may fail.
-pub const FAILED_PERCENT_MAX: u64 = 1;
+pub const FAILED_PERCENT_MAX: f64 = 1.0;
 
 /// Numbers of finished requests, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct RequestCounts {
     /// Requests that succeeded, possibly after retries.
     pub ok: u64,
-    /// Successful embeds of which a node in solo mode made no record. They also count as `ok`.
+    /// Embeds that were served, but stored no record. They count neither as `ok` nor as `failed`.
     pub no_record: u64,
     /// Includes requests of unknown outcome.
     pub failed: u64,
@@ -75,12 +82,12 @@ impl RequestCounts {
 
     /// Returns the number of all finished requests.
     pub fn total(&self) -> u64 {
-        self.ok + self.failed
+        self.ok + self.no_record + self.failed
     }
 
     /// Returns true if [`FAILED_PERCENT_MAX`] or more of the requests have failed.
     pub fn has_too_many_failures(&self) -> bool {
-        self.failed > 0 && 100 * self.failed >= FAILED_PERCENT_MAX * self.total()
+        self.failed > 0 && 100.0 * self.failed as f64 >= FAILED_PERCENT_MAX * self.total() as f64
     }
 
     /// Counts one more request.
@@ -89,9 +96,10 @@ impl RequestCounts {
         if let Outcome::Failed { is_unknown, .. } = sample.outcome {
             self.failed += 1;
             self.unknown += u64::from(is_unknown);
+        } else if sample.no_record {
+            self.no_record += 1;
         } else {
             self.ok += 1;
-            self.no_record += u64::from(sample.no_record);
         }
     }
 }
@@ -111,8 +119,10 @@ pub struct LoadStats {
     pub service: LatencyHistogram,
     /// Time from when a request was due until it was sent.
     pub send_delay: LatencyHistogram,
-    /// Statistics keyed by server index.
-    pub per_server: BTreeMap<usize, ServerStats>,
+    /// The statistics of each node, and of each server whose requests have failed.
+    pub per_responder: BTreeMap<Responder, ServerStats>,
+    /// The nodes that have served requests through each server, by its index.
+    pub reached: BTreeMap<usize, BTreeSet<NodeName>>,
     /// One bucket for each second, for at most one day.
     pub seconds: TimeSeries,
     /// One series for each of `SLICE_MS`.
@@ -129,6 +139,8 @@ pub struct LoadStats {
 pub struct LiveStats {
     /// Requests that have succeeded since the load began.
     pub ok: u64,
+    /// Embeds that have stored no record since the load began.
+    pub no_record: u64,
     /// Requests that have failed since the load began, including those of unknown outcome.
     pub failed: u64,
     /// The last complete second, whose success count is the current throughput.
@@ -166,6 +178,7 @@ impl LoadMeter {
         totals.seconds.advance(elapsed);
         LiveStats {
             ok: totals.counts.ok,
+            no_record: totals.counts.no_record,
             failed: totals.counts.failed,
             last: totals.seconds.last_closed().cloned(),
             elapsed,
@@ -187,7 +200,8 @@ impl LoadStats {
             latency: LatencyHistogram::new(3),
             service: LatencyHistogram::new(3),
             send_delay: LatencyHistogram::new(3),
-            per_server: BTreeMap::new(),
+            per_responder: BTreeMap::new(),
+            reached: BTreeMap::new(),
             seconds: TimeSeries::new(Duration::from_secs(1), TIMELINE_MAX),
             slices: SLICE_MS.map(|ms| TimeSeries::new(Duration::from_millis(ms), SLICES_MAX)),
             failures: BTreeMap::new(),
@@ -210,11 +224,16 @@ impl LoadStats {
         if sample.attempts > 0 {
             self.send_delay.record(sample.sent.saturating_duration_since(sample.due));
         }
-        let server = sample.server.map(|index| self.per_server.entry(index).or_default());
+        if let (Some(server), Some(node)) = (sample.server, &sample.node) {
+            self.reached.entry(server).or_default().insert(node.clone());
+        }
+        let responder =
+            sample.node.clone().map(Responder::Node).or(sample.server.map(Responder::Server));
+        let mut server = responder.map(|it| self.per_responder.entry(it).or_default());
+        if let Some(server) = &mut server {
+            server.counts.add(sample);
+        }
         if let Outcome::Failed { cause, .. } = &sample.outcome {
-            if let Some(server) = server {
-                server.failed += 1;
-            }
             self.series().for_each(TimeSeries::failure);
             if self.failures.len() < FAILURE_KINDS_MAX || self.failures.contains_key(cause) {
                 *self.failures.entry(cause.clone()).or_default() += 1;
@@ -223,11 +242,13 @@ impl LoadStats {
         }
         let latency = sample.completed.saturating_duration_since(sample.due);
         if let Some(server) = server {
-            server.ok += 1;
             server.latency.record(latency);
         }
         self.latency.record(latency);
         self.service.record(sample.completed.saturating_duration_since(sample.sent));
+        if sample.no_record {
+            return;
+        }
         self.series().for_each(|series| series.success(latency));
         // Clients may report slightly out of order.
         let gap = sample.completed.saturating_duration_since(self.last_success);
@@ -238,7 +259,7 @@ impl LoadStats {
     /// Returns the whole run in the shortest buckets that suit its length and its number of
     /// requests.
     pub fn slices(&self) -> Vec<TimeBucket> {
-        let requests = self.counts.ok + self.counts.failed;
+        let requests = self.counts.total();
         let count_max = (requests / SLICE_REQUESTS_MIN).clamp(SLICES_MIN, SLICES_MAX as u64) as u32;
         let [finer @ .., coarsest] = &self.slices;
         let fitting = finer.iter().find(|series| self.duration() < series.interval() * count_max);
@@ -295,7 +316,8 @@ mod tests {
         assert_eq!(totals.seconds.rows()[1].p50_ms, None);
         assert_eq!(totals.longest_gap(), Duration::from_millis(2400));
         assert_eq!(totals.duration(), Duration::from_millis(2600));
-        assert_eq!((totals.per_server[&1].ok, totals.per_server[&1].failed), (1, 1));
+        let counts = totals.per_responder[&Responder::Server(1)].counts;
+        assert_eq!((counts.ok, counts.failed), (1, 1));
         assert_eq!(totals.failures, [("down".to_owned(), 1)].into());
     }
 
@@ -339,11 +361,11 @@ mod tests {
     }
 
     #[test]
-    fn embed_without_a_record_counts_as_a_success() {
+    fn embed_without_a_record_counts_apart() {
         let meter = LoadMeter::default();
         meter.record(Sample { no_record: true, ..sample(&meter, 5, 1, Outcome::Extracted, 0) });
         let counts = meter.totals().counts;
-        assert_eq!((counts.ok, counts.no_record, counts.failed), (1, 1, 0));
+        assert_eq!((counts.ok, counts.no_record, counts.failed), (0, 1, 0));
     }
 
     #[test]

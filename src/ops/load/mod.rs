@@ -10,9 +10,11 @@ pub mod monitor;
 pub mod report;
 mod request;
 pub mod series;
+mod verdict;
 
 pub use generator::{LoadError, LoadPlan, Pacing, SampleSink, client, run};
 pub use meter::LoadMeter;
 pub use monitor::LeaderMonitor;
 pub use report::BenchReport;
 pub use request::{LoadMode, Outcome, Sample, Secret, TestData};
+pub use verdict::Verdict;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::failover::Timeline;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::clock::{self, Instant};
@@ -68,6 +68,8 @@ pub struct LeaderMonitor {
     pub changes: Vec<LeaderChange>,
     /// In the order of the servers.
     liveness: Vec<Liveness>,
+    /// True once a node was seen in solo mode.
+    pub has_seen_solo: bool,
     /// At most `CHANGES_MAX`.
     pub losses: Vec<NodeLoss>,
     /// Fetches the nodes' histories, and provides the clock of the timelines.
@@ -166,6 +168,8 @@ impl LeaderMonitor {
             }
         };
         self.liveness[server] = Liveness::Responding;
+        self.has_seen_solo |=
+            status.nodes.iter().any(|it| it.responds && it.mode == NodeMode::Solo);
         for down in status.nodes.iter().filter(|node| !node.responds) {
             let is_down = |name: &Option<String>| name.as_deref() == Some(down.id.as_str());
             if let Some(server) = self.names.iter().position(is_down) {

@@ -7,10 +7,12 @@ use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::generator::{LoadPlan, Pacing};
 use super::histogram::Percentiles;
+use super::meter::Responder;
 use super::meter::{LoadStats, RequestCounts, ServerStats};
 use super::monitor::{LeaderChange, LeaderMonitor};
 use super::series::TimeBucket;
-use crate::client::Client;
+use super::verdict::{Outcome, Verdict};
+use crate::client::{Client, ClientError};
 use crate::measurement::Measurement;
 
 /// An open loop has fallen behind if it takes longer than its schedule by this share, and by this
@@ -35,6 +37,10 @@ pub struct BenchReport {
     pub clients: usize,
     /// The target request rate of an open loop.
     pub rate_rps: Option<f64>,
+    /// How the run has ended.
+    pub verdict: Verdict,
+    /// The run fails if this share of the requests, or more, fail or store nothing.
+    pub max_failed_percent: f64,
     /// Finished requests.
     pub requests: u64,
     /// The finished requests, by outcome.
@@ -96,16 +102,43 @@ pub struct BenchReport {
 pub struct NodeReport {
     /// Requests that succeeded on this node.
     pub ok: u64,
+    /// Embeds that this node served without a record.
+    pub no_record: u64,
     /// Failed requests whose last attempt went to this node.
     pub failed: u64,
     /// Time from when a successful request was due until its response.
     pub latency_ms: Percentiles,
 }
 
-impl From<&ServerStats> for NodeReport {
-    fn from(stats: &ServerStats) -> Self {
-        Self { ok: stats.ok, failed: stats.failed, latency_ms: stats.latency.percentiles() }
+/// Returns a report for each node, and for each proxy through which requests have failed.
+fn per_node(
+    client: &Client,
+    totals: &LoadStats,
+    monitor: &LeaderMonitor,
+) -> BTreeMap<String, NodeReport> {
+    let name_of = |server: usize| match totals.reached.get(&server).map(Vec::from_iter).as_deref() {
+        None => monitor.name(client, server),
+        Some([only]) => only.to_string(),
+        Some(_) => client.servers().nth(server).address().to_owned(),
+    };
+    // A node that has completed no request gets a row too.
+    let idle = (0..client.servers().len()).filter(|server| !totals.reached.contains_key(server));
+    let mut rows: BTreeMap<String, NodeReport> =
+        idle.map(|server| (name_of(server), NodeReport::default())).collect();
+    for (responder, ServerStats { counts, latency }) in &totals.per_responder {
+        let name = match responder {
+            Responder::Node(name) => name.to_string(),
+            Responder::Server(server) => name_of(*server),
+        };
+        let row = rows.entry(name).or_default();
+        row.ok += counts.ok;
+        row.no_record += counts.no_record;
+        row.failed += counts.failed;
+        if counts.failed < counts.total() {
+            row.latency_ms = latency.percentiles();
+        }
     }
+    rows
 }
 
 /// A node became leader.
@@ -143,12 +176,8 @@ impl BenchReport {
         monitor: &LeaderMonitor,
         interrupted: bool,
         local: bool,
+        max_failed_percent: f64,
     ) -> Self {
-        let named =
-            |(server, stats): (&usize, &ServerStats)| (monitor.name(client, *server), stats.into());
-        // A node that has completed no request gets a row too.
-        let idle =
-            (0..client.servers().len()).map(|server| named((&server, &ServerStats::default())));
         let rate_rps = match plan.pacing {
             Pacing::Open { rate_rps, .. } => Some(rate_rps),
             Pacing::Closed { .. } => None,
@@ -156,12 +185,14 @@ impl BenchReport {
         let open = rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
         let RequestCounts { ok, failed, .. } = totals.counts;
-        let requests = ok + failed;
+        let requests = totals.counts.total();
         let duration_s = totals.duration().as_secs_f64();
         let per_second =
             |total: u64| if duration_s > 0.0 { total as f64 / duration_s } else { 0.0 };
-        Self {
+        let report = Self {
             schema: 1,
+            verdict: Verdict::default(),
+            max_failed_percent,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_unix_ms: clock::unix_ms().saturating_sub(age_ms),
             mode: plan.mode.to_string(),
@@ -180,7 +211,7 @@ impl BenchReport {
             service_ms: open.then(|| totals.service.percentiles()),
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
-            per_node: idle.chain(totals.per_server.iter().map(named)).collect(),
+            per_node: per_node(client, totals, monitor),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),
             node_losses: monitor
@@ -203,7 +234,22 @@ impl BenchReport {
             interrupted,
             outage: client.outage().map(ToString::to_string),
             failures: totals.failures.clone(),
-        }
+        };
+        let lacked_quorum =
+            monitor.has_seen_solo || matches!(client.outage(), Some(ClientError::NoQuorum { .. }));
+        let outcome = Outcome {
+            counts: report.counts,
+            max_failed_percent,
+            has_outage: report.outage.is_some(),
+            lacked_quorum,
+            is_interrupted: report.interrupted,
+        };
+        Self { verdict: Verdict::of(outcome), ..report }
+    }
+
+    /// Returns the reason for the verdict, without a full stop.
+    pub fn headline(&self) -> String {
+        self.verdict.reason(self.counts, self.max_failed_percent)
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::str::FromStr;
 
 use derive_more::Display;
-use stegcluster_api::ident::RecordId;
+use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::{Digest, Method};
@@ -117,6 +117,8 @@ pub struct Sample {
     pub no_record: bool,
     /// Index of the server that got the last attempt, if that is known.
     pub server: Option<usize>,
+    /// The node that has served the request.
+    pub node: Option<NodeName>,
     /// Number of attempts; 0 if the request was never sent.
     pub attempts: u32,
     /// The size of the bodies that were sent and received, without failed attempts.
@@ -153,6 +155,7 @@ impl Sample {
             outcome,
             no_record: false,
             server: None,
+            node: None,
             attempts: 0,
             bytes: 0,
         }
@@ -164,6 +167,7 @@ impl Sample {
 struct Traffic {
     no_record: bool,
     server: Option<usize>,
+    node: Option<NodeName>,
     attempts: u32,
     bytes: usize,
 }
@@ -173,6 +177,7 @@ impl Traffic {
     fn add<T>(&mut self, result: RetryResult<T>) -> Result<T, RetryError> {
         let response = result?;
         self.server = Some(response.server_index);
+        self.node = response.node;
         self.attempts = self.attempts.max(response.attempts);
         self.bytes += response.bytes;
         self.no_record |= response.durability == Some(Durability::None);
@@ -231,14 +236,15 @@ impl<'a> Requester<'a> {
             Err(error) => {
                 let is_last = |server: &Server| Some(server.url()) == error.last.server();
                 traffic.server = self.client.servers().iter().position(is_last);
+                traffic.node = None;
                 traffic.attempts = traffic.attempts.max(error.attempts);
                 Outcome::Failed { cause: error.last.to_string(), is_unknown: error.outcome_unknown }
             }
         };
-        let Traffic { no_record, server, attempts, bytes } = traffic;
+        let Traffic { no_record, server, node, attempts, bytes } = traffic;
         let due = due.unwrap_or(sent);
         let completed = clock::now();
-        Sample { id, due, sent, completed, outcome, no_record, server, attempts, bytes }
+        Sample { id, due, sent, completed, outcome, no_record, server, node, attempts, bytes }
     }
 
     fn exchange(
@@ -251,6 +257,7 @@ impl<'a> Requester<'a> {
         let image = match &self.work {
             Work::Commit => {
                 let record = traffic.add(self.client.commit(id))?;
+                traffic.node = Some(record.node);
                 return Ok(Outcome::Committed(record.stego_sha256));
             }
             Work::Embed => return Ok(Outcome::Embedded(traffic.add(embed())?)),

@@ -209,9 +209,9 @@ impl Keyring {
             return Ok(true);
         }
         let cause = format!(
-            "it has changed, but this node still uses the earlier secret. If the earlier secret was \
-             wrong, restart the node. To replace the secret of the whole cluster, first write the new one \
-             to {} (see \"Revoke a node\" in SECURITY.md)",
+            "it has changed, but this node still uses the earlier secret; if that one was wrong, \
+             restart the node. To replace the secret of the whole cluster, first write the new \
+             one to {} (see \"Revoke a node\" in SECURITY.md)",
             new_file.display()
         );
         Err(CredentialError::unusable(file, cause))

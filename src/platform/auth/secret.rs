@@ -103,7 +103,7 @@ impl SecretFile {
         let secret = ClusterSecret::from_bytes(text).ok_or_else(|| {
             let cause = format!(
                 "a cluster secret of {length} bytes can be guessed; use {SECRET_BYTES_MIN} or \
-                 more: head -c 32 /dev/urandom | base64 > {}",
+                 more: run `openssl rand -hex 32 > {}`",
                 file.display()
             );
             CredentialError::unusable(file, cause)
@@ -111,9 +111,9 @@ impl SecretFile {
         let mut warnings = Vec::from_iter(super::permission_warning(file));
         if length < LINE_BYTES_MIN {
             warnings.push(format!(
-                "the cluster secret in {} is short, and whoever sees one handshake can test guesses \
-                 offline. Replace it on all nodes with the output of `openssl rand -hex 32`; see \
-                 \"Revoke a node\" in SECURITY.md",
+                "the cluster secret in {} is short, so whoever sees one handshake can test \
+                 guesses offline; replace it on all nodes with the output of `openssl rand -hex \
+                 32`, as \"Revoke a node\" in SECURITY.md shows",
                 file.display()
             ));
         }
@@ -134,8 +134,8 @@ impl ClusterSecret {
             return Ok(secret);
         }
         let cause = format!(
-            "a new secret is one line of {LINE_BYTES_MIN} or more characters, without spaces; \
-             openssl rand -hex 32 makes one"
+            "a new secret is one line of {LINE_BYTES_MIN} or more characters, without spaces; to \
+             make one, run `openssl rand -hex 32`"
         );
         Err(CredentialError::unusable(file, cause))
     }

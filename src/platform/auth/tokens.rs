@@ -55,7 +55,7 @@ pub enum TokensError {
     UnknownRole { line: usize },
     #[error(
         "line {line}: a token has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} letters, digits and \
-         -._~+/= (RFC 6750); openssl rand -hex 32 makes one"
+         -._~+/= (RFC 6750); to make one, run `openssl rand -hex 32`"
     )]
     InvalidToken { line: usize },
     #[error("line {line}: the hash of a token is {HASH_PREFIX} and 64 hex digits")]

@@ -7,7 +7,7 @@
 //! elapsed_ms cause`. So a search for `leader=n2` finds every line about that leader.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -150,8 +150,11 @@ pub fn init(
     Ok(())
 }
 
+/// The name of an event that a terminal does not get, because the node's greeting says the same.
+pub const IN_GREETING: &str = "in the greeting";
+
 fn is_for_stderr(event: &Metadata<'_>) -> bool {
-    event.name() != FILE_ONLY
+    event.name() != FILE_ONLY && (event.name() != IN_GREETING || !io::stderr().is_terminal())
 }
 
 /// The file gets only the errors of libraries, because their other lines may quote a request or a
@@ -170,7 +173,7 @@ pub fn file() -> Option<&'static Path> {
 pub fn report_file() {
     let Some(file) = file() else { return };
     match log_file::open(file) {
-        Ok(_) => tracing::info!("this log is also in {}", file.display()),
+        Ok(_) => tracing::info!(name: IN_GREETING, "this log is also in {}", file.display()),
         Err(cause) => tracing::warn!(
             machine_lacks = "a writable state directory", %cause,
             "cannot write the log to {}; XDG_STATE_HOME names another place", file.display()

@@ -69,26 +69,22 @@ pub enum HttpError {
     })]
     TooManyStreams(ConnLimitError),
     #[error(
-        "admin commands need the node's token. Run the command on a member's machine, and without \
-         --servers, {}. The token in admin.token works only from that machine, unless the node \
-         runs with --open",
+        "admin commands need the node's token; run the command on a member's machine, and without \
+         --servers, {}",
         Step::ActAsAdmin
     )]
     NoAdminToken,
     #[error(
-        "records, mark and trace need the node's token. A command fetches it by itself if you run it \
-         {}. Otherwise put it into STEGCLUSTER_TOKEN, or send the header `Authorization: Bearer \
-         TOKEN`. It is in admin.token in the node's data directory. For a link that ends with it, {}",
-        Step::ActAsAdmin,
-        Step::ShowLink
+        "records, mark and trace need the node's token; run the command {}. Other clients send \
+         the token from admin.token in the node's data directory, as `Authorization: Bearer \
+         TOKEN`",
+        Step::ActAsAdmin
     )]
     NoNodeToken,
     #[error(
-        "this cluster is private: a node lists records, marks images and traces leaks only with its \
-         token, only for its own machine, and not through a proxy. Use your own node: leave out \
-         --servers, or open the link that `stegcluster status` prints. If your node has no quorum, \
-         that command says why. A machine that has no node can do this only if the cluster runs \
-         with --tokens or --open"
+        "this cluster is private: without --tokens or --open, a node lists records, marks and \
+         traces only for its own machine, and not through a proxy; use your own node, without \
+         --servers"
     )]
     Private,
     #[error(
@@ -108,8 +104,8 @@ pub enum HttpError {
     )]
     ForeignOrigin,
     #[error(
-        "{host} is not a name of this node; use its IP address, localhost, its machine's name, or its \
-         address in --peers. With --tokens, any name is accepted. Behind a proxy, set public_url"
+        "{host} is not a name of this node; use its IP address, or set public_url if it is behind \
+         a proxy"
     )]
     UnknownHost { host: String },
     #[error("this node belongs to another cluster, which has another ledger")]
@@ -333,14 +329,13 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
             }
             let count = cluster.quorum_count();
             let advice = if cluster.refused {
-                "Another node refuses connections from this node; `stegcluster status` says why. \
-                 Start any member that is down"
+                "another node refuses this one. To see why, run `stegcluster status`"
             } else if count.lacks_nodes() {
-                "Start or reconnect the others"
+                "start or reconnect the others, or use another node"
             } else {
-                "Run `stegcluster status` if this lasts"
+                "if this lasts, run `stegcluster status`"
             };
-            format!("{error}: {count}. {advice}, or use another node")
+            format!("{error}: {count}; {advice}")
         }
         SubmitError::Unhealthy { .. } | SubmitError::Stopped => {
             format!("{error}; try another node")

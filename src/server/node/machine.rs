@@ -10,7 +10,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_config::join::join_value;
 use stegcluster_config::{ServeConfig, Start};
 use stegcluster_platform::clock;
-use stegcluster_platform::net::own_address::is_wsl2;
+use stegcluster_platform::net::own_address::{self, is_wsl2};
 
 use super::setup::{self, Surroundings, WrongAddress, own_contacts};
 
@@ -54,7 +54,7 @@ impl MachineWatch {
         self.check_network(replica, status, silent);
         let is_single = status.quorum && status.nodes.len() == 1;
         let caller = if is_single { replica.callers.persistent_foreign() } else { None };
-        let second_ledger = caller.map(|it| setup::second_ledger_warning(&replica.config, it));
+        let second_ledger = caller.map(setup::second_ledger_warning);
         replica.warnings.update(SECOND_LEDGER_WARNING, second_ledger);
         self.clock_error_ms = clock_error_ms(&replica.statuses.all());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
@@ -94,10 +94,10 @@ impl MachineWatch {
         } else {
             let seen = Surroundings {
                 is_behind_wsl: self.is_behind_wsl,
+                is_offline: own_address::all().is_empty(),
                 is_founder: config.contacts().next().is_none(),
                 join_value: (config.has_raft_port() && status.cluster_uuid.is_some())
                     .then(|| join_value(own_contacts(replica))),
-                ..Surroundings::of_silent_peers(silent)
             };
             setup::diagnose(status, &seen, &config.data_dir)
         };

@@ -266,9 +266,9 @@ fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
     let path = std::path::absolute(datadir.path()).unwrap_or_else(|_| config.data_dir.clone());
     let dir = path.display();
     if datadir.identity().cluster_uuid.is_none() {
-        tracing::info!(%dir, "starting with an empty data directory; --data-dir names another one");
+        tracing::info!(name: log::IN_GREETING, %dir, "starting with an empty data directory");
     } else {
-        tracing::info!(%dir, "opened the data directory");
+        tracing::info!(name: log::IN_GREETING, %dir, "opened the data directory");
     }
     match make_private(&path) {
         Ok(false) => {}
@@ -647,27 +647,44 @@ fn client_limits(config: &ServeConfig, runtimes: &Runtimes) -> ServeLimits {
     }
 }
 
+/// Says where the node runs, and what to try.
+fn greeting(config: &ServeConfig, link: &str) -> String {
+    let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
+    let log_file = log::file().map(|file| format!("The log is also in {}.\n", file.display()));
+    let text = format!(
+        "{} runs on this machine. This link opens its dashboard:\n  {link}\n\n\
+         Try this in another terminal:\n  stegcluster status\n\n\
+         The data is in {}.\n{}Ctrl-C stops the node, and keeps its data.\n\n",
+        config.id,
+        dir.display(),
+        log_file.unwrap_or_default()
+    );
+    log::escape_controls(&text, "\n", false)
+}
+
 fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
     if config.lifetime == Lifetime::OnDemand {
         tracing::info!(node = %config.id, "node started for a command");
         return;
     }
     tracing::info!(
-        node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
+        name: log::IN_GREETING, node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
         "node started"
     );
     let page = dashboard_link(config, scheme);
     if access.requires_tokens() {
-        tracing::info!("the dashboard is at {page}; it requires a token");
-    } else if std::io::stderr().is_terminal() {
-        // Only a terminal gets the token, because others may read a log file or the journal.
-        tracing::info!(name: log::STDERR_ONLY, "the dashboard is at {page}#token={}", local_token());
+        tracing::info!(name: log::IN_GREETING, "the dashboard is at {page}, and requires a token");
     } else {
         let file = access.local_token_path().display();
-        tracing::info!(
-            "the dashboard is at {page}, and its token is in {file}; for a link with that token, {}",
-            Step::ShowLink
-        );
+        tracing::info!(name: log::IN_GREETING, "the dashboard is at {page}, and its token is in {file}");
+    }
+    // Only a terminal gets the token, because others may read a log file or the journal.
+    if std::io::stderr().is_terminal()
+        && let Some(queue) = log::stderr_queue()
+    {
+        let link =
+            if access.requires_tokens() { page } else { format!("{page}#token={}", local_token()) };
+        queue.push(greeting(config, &link).as_bytes());
     }
     if !config.raft_listen.ip().is_loopback() && config.contacts().next().is_none() {
         tracing::info!(
@@ -705,13 +722,13 @@ async fn reload_tokens(access: AccessControl, rt: ClientRt) {
 /// Sets warnings about risky settings.
 fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
     if Exposure::of(config) == Exposure::Open {
-        let message = "anybody who reaches the client port can list the recipients, and mark a copy \
-                       in any name (--open). Outside a trusted network, use tokens";
+        let message = "anybody who reaches the client port can list the recipients, and mark a copy in any \
+             name (--open); outside a trusted network, use --tokens";
         warnings.set("exposure", message.to_owned());
     }
     if config.settings.allow_less_protection {
-        let message = "allow_less_protection is on, so this node starts even if you forget a flag \
-            that protected it, such as --tokens. Turn the setting off before the next start";
+        let message = "allow_less_protection is on, so this node starts even if you forget a flag that \
+             protected it, such as --tokens; turn the setting off before the next start";
         warnings.set("protection", message.to_owned());
     }
 }
@@ -749,7 +766,7 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
     for dir in copies.iter().filter(|dir| !old_data::is_kept_copy(dir)) {
         tracing::warn!(
             dir = %dir.display(),
-            "this directory has an old copy of the node's data. Before you delete it, see \
+            "this directory has an old copy of the node's data; before you delete it, see \
              \"Delete a data directory\" in repair.md"
         );
     }

@@ -53,8 +53,8 @@ pub fn update_warnings(replica: &Replica) {
     }
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
     let warning = format!(
-        "accepted by the cluster, but not running as a member: {others}. Check that each runs, \
-         and reaches the leader. If such a node will never run again, {}",
+        "accepted by the cluster, but not running as a member: {others}; start such a node, or \
+         else {}",
         Step::Remove(None)
     );
     replica.warnings.update_if_lasting(UNLISTED_WARNING, (!others.is_empty()).then_some(warning));

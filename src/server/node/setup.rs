@@ -7,14 +7,16 @@ use std::path::Path;
 use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::machine::{
-    ISOLATION_ADVICE, WSL_ADVICE, has_leftover_cluster, is_loopback, leftover_advice, wrong_id,
+    WSL_ADVICE, has_leftover_cluster, is_loopback, leftover_advice, wrong_id,
 };
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_config::{Contact, ServeConfig};
 use stegcluster_platform::net::dns;
-use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour, source_for};
+use stegcluster_platform::net::own_address::{self, are_own, is_foreign, source_for};
+
+const CONNECT_ADVICE: &str = "connect it to the network of the other nodes";
 
 /// What a node has seen of its machine and its network.
 #[derive(Debug, Clone, Default)]
@@ -24,22 +26,10 @@ pub struct Surroundings {
     pub is_behind_wsl: bool,
     /// The node was given no other node to contact.
     pub is_founder: bool,
-    /// All peers are in this machine's subnet, and nothing at all comes back from any of them.
-    pub is_isolated: bool,
+    /// The machine has no address but loopback.
+    pub is_offline: bool,
     /// The value of `--join` that leads to this node, if it is a member.
     pub join_value: Option<String>,
-}
-
-impl Surroundings {
-    /// Returns what the Raft addresses of the peers show, if all of them are `silent`. Never
-    /// blocks.
-    pub fn of_silent_peers(silent: &[String]) -> Self {
-        let is_nearby = |addr: &String| {
-            let addresses = dns::cached(addr);
-            !are_own(&addresses) && addresses.iter().any(|address| is_neighbour(address.ip()))
-        };
-        Self { is_isolated: !silent.is_empty() && silent.iter().all(is_nearby), ..Self::default() }
-    }
 }
 
 /// The node list gives this node an address that its machine does not have.
@@ -79,14 +69,13 @@ impl WrongAddress {
         let id = &config.id;
         Some(match actual {
             Some(actual) => format!(
-                "the node list gives {id} the address {listed}, but this machine has {actual}. \
-                 That works only if a router forwards {listed} to this machine (NAT). Otherwise, \
-                 {}",
+                "the node list gives {id} the address {listed}, but this machine has {actual}; \
+                 unless a router forwards {listed} to this machine (NAT), {}",
                 Step::CorrectList
             ),
             None => format!(
                 "this machine has no network, and so does not have {listed}, which the node list \
-                 gives to {id}. Connect it to the network of the other nodes"
+                 gives to {id}; {CONNECT_ADVICE}"
             ),
         })
     }
@@ -94,22 +83,18 @@ impl WrongAddress {
 
 /// Returns the warning of a node in WSL2 that reaches other machines, although none reaches it.
 pub fn nat_warning() -> String {
-    format!("this node runs in WSL2. It reaches other nodes, but none reaches it. {WSL_ADVICE}")
+    format!(
+        "this node runs in WSL2, behind NAT, so it reaches other nodes, but none reaches it; \
+         {WSL_ADVICE}"
+    )
 }
 
 /// Returns the warning of a single node that nodes of another cluster keep calling.
-pub fn second_ledger_warning(config: &ServeConfig, caller: IpAddr) -> String {
-    let node = NodeRef::new(&config.id, &config.data_dir);
+pub fn second_ledger_warning(caller: IpAddr) -> String {
     format!(
-        "a node at {caller} keeps calling this single node, but it belongs to another cluster or \
-         has another secret. That is harmless if that node was given a wrong address or a \
-         mistyped secret, or if you have run `recover` here. To find out, run `stegcluster \
-         status` at {caller}. If it lists this machine as a member, this machine may have lost \
-         its data and begun a second ledger. That cluster cannot trace the copies that you mark \
-         here. In that case, first make a backup of any new records, which you can restore into \
-         that cluster later. Second, {}. Third, {}",
-        Step::SetAside(node),
-        Step::Invite(Some(config.id.clone()))
+        "a node of another cluster at {caller} keeps calling this single node, so this machine \
+         may have lost its data and begun a second ledger; before you mark anything, see \"A second \
+         ledger\" in repair.md"
     )
 }
 
@@ -137,14 +122,20 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
             leftover_advice(NodeRef::new(&own.id, data_dir))
         ));
     }
+    if seen.is_offline && !is_loopback(own) {
+        return Some(format!("this machine has no network; {CONNECT_ADVICE}"));
+    }
     if seen.is_behind_wsl {
-        return Some(format!("this node runs in WSL2, and has no working peer yet. {WSL_ADVICE}"));
+        return Some(format!(
+            "this node runs in WSL2, behind NAT, and has no working peer yet; {WSL_ADVICE}"
+        ));
     }
     if own.mode == NodeMode::Joining && own.term == 0 && !seen.is_founder {
         let address = Endpoint { host: own.ip.clone(), port: own.raft_port };
         return Some(format!(
-            "the cluster has admitted this node, but no leader has reached it at {address}. If `stegcluster \
-             status` on a member shows a quorum, open the ports {} and {} in this machine's firewall, or give another address with --listen",
+            "the cluster has admitted this node, but no leader has reached it at {address}; open \
+             the ports {} and {} in this machine's firewall, or give another address with \
+             --listen",
             own.raft_port, own.http_port
         ));
     }
@@ -157,15 +148,10 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
         && own.faults.is_empty()
     {
         return Some(format!(
-            "no other member responds at its last known address: their machines are off, have \
-             moved, or are cut off by a firewall or the hotspot. If all addresses have changed, \
-             {}. If the other members already work together at new addresses, give this node one \
-             of those addresses, with --join or in its node list",
+            "no other member responds at its last known address; check that their machines are \
+             on, and in this network. If all addresses have changed, {}",
             Step::AnnounceAddress(join.clone())
         ));
-    }
-    if seen.is_isolated {
-        return Some(format!("no other machine responds; if they are on, {ISOLATION_ADVICE}"));
     }
     None
 }
@@ -190,17 +176,17 @@ mod tests {
     fn each_slip_names_its_cause() {
         let nothing = Surroundings::default();
         let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
-        let isolated = Surroundings { is_isolated: true, ..nothing.clone() };
-        let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..isolated.clone() };
+        let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..nothing.clone() };
+        let offline = Surroundings { is_offline: true, ..lost.clone() };
         let remote = status("10.0.0.2:1");
         let mut unreached = remote.clone();
         unreached.nodes[0].mode = NodeMode::Joining;
         for (status, seen, expected) in [
-            (&status("127.0.0.1:2"), &isolated, "data/n1 belongs to another cluster"),
+            (&status("127.0.0.1:2"), &nothing, "data/n1 belongs to another cluster"),
             (&unreached, &wsl, "networkingMode=mirrored"),
             (&unreached, &nothing, "this machine's firewall"),
-            (&remote, &lost, "`stegcluster serve --join 10.0.0.1`"),
-            (&remote, &isolated, "isolates its clients"),
+            (&remote, &lost, "`stegcluster serve --restart --join 10.0.0.1`"),
+            (&remote, &offline, "this machine has no network"),
         ] {
             let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();
             assert!(cause.contains(expected), "{cause}");

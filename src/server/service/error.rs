@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use std::io;
 
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{InvalidRecord, KeyId};
 use stegcluster_api::trace::ORIGINAL_ADVICE;
@@ -26,9 +25,8 @@ pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProgramError {
     #[error(
-        "this node's binary is not static, so another machine may be unable to run it. Restart the \
-         node with the binary that `make install` builds on Linux. Or install stegcluster on each \
-         machine, and invite without --install"
+        "this node's binary is not static, so another machine may be unable to run it; install \
+         stegcluster on each machine, and invite without --install"
     )]
     NotStatic,
     #[error(
@@ -57,10 +55,8 @@ pub enum ServiceError {
     #[error("this node makes no record: {0}")]
     Quota(QuotaError),
     #[error(
-        "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies. Stop \
-         it, and {}. If your own node runs already, leave out --servers and STEGCLUSTER_SERVERS. \
-         Without those two, `mark --init` also works beside a trial",
-        Step::StartOwnNode
+        "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies; \
+         use your own ledger, without --servers. If you have none, add --init to `mark`"
     )]
     TemporaryLedger,
     #[error(transparent)]
@@ -80,9 +76,8 @@ pub enum ServiceError {
     #[error(transparent)]
     Program(#[from] ProgramError),
     #[error(
-        "a backup would need a secret that is no longer in its file: {cause}. Put the file back, or \
-         restart all nodes with a new --cluster-secret-file. Or give `stegcluster backup create` a \
-         --cluster-secret-file of its own"
+        "a backup would need a secret that is no longer in its file: {cause}; put the file back, \
+         or give this backup a --cluster-secret-file of its own"
     )]
     SecretFileChanged { cause: String },
     #[error("this node's ledger never had this head; make a new backup of this node")]

@@ -32,9 +32,8 @@ use super::{ResponseForm, Result, Service, ServiceError, cost};
 use crate::references::{ReferenceError, ReferenceFile, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
 
-const ONLY_LEDGER: &str = "this node has no other members, so its disk has the only ledger, and no copy can be \
-    traced without it. Run `stegcluster backup create --out FILE` on its machine, and again after new \
-    copies. Keep that file on another disk";
+const ONLY_LEDGER: &str = "this disk has the only ledger, and no copy can be traced without it; after new copies, run \
+     `stegcluster backup create --out backup.jsonl --force`, and keep that file on another disk";
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -530,10 +529,7 @@ mod tests {
         let commands = vec![Command::AddWatermarkKey { key }, Command::Put { record }];
         fixture.service.propose(commands).await.unwrap();
         let error = trace(&old, rated(photo, 5)).await.unwrap_err();
-        assert!(
-            error.to_string().contains("must be unchanged too, even a star rating or a keyword"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("use the file that was marked"), "{error}");
 
         let bob = mark(&fixture, "b", &rated(photo, 2), "bob").await.unwrap();
         let carol = mark(&fixture, "c", &rated(photo, 3), "carol").await.unwrap();

@@ -107,20 +107,20 @@ impl Service {
 
 /// Returns the warning that a majority does not have the reference of an image.
 pub(super) fn warning(shortfall: &Shortfall) -> Warning {
-    const ADVICE: &str = "Keep the original: a trace of a small or edited leak";
+    const ADVICE: &str = "keep the original, because a trace of a small or edited leak";
     match shortfall {
         Shortfall::Nowhere(cause) => Warning::new(
             "no_reference",
             format!(
-                "no member has stored a reference of the image. This node has not, because {cause}. \
-                 {ADVICE} needs it"
+                "no member has stored a reference of the image, and this node cannot, because \
+                 {cause}; {ADVICE} needs it"
             ),
         ),
         Shortfall::Minority => Warning::new(
             "reference_not_replicated",
             format!(
-                "most members do not have the reference of the image yet, so the loss of one machine \
-                 may lose it. {ADVICE} would then need it"
+                "most members do not have the reference of the image yet, so the loss of one \
+                 machine may lose it; {ADVICE} would then need it"
             ),
         ),
     }

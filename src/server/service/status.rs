@@ -7,8 +7,8 @@ use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, Role};
 
 use super::Service;
 
-const STUCK_WARNING: &str = "this node's Raft runtime is stuck, so it knows nothing current about \
-                             the cluster. If this lasts, restart the node";
+const STUCK_WARNING: &str = "this node's Raft runtime is stuck, so it knows nothing current about the cluster; if this \
+     lasts, restart the node";
 
 /// The gauges that claim health or leadership. They are 0 while the status has expired.
 const HEALTH_GAUGES: [&str; 5] = [
@@ -42,7 +42,7 @@ impl Service {
     /// so, and claims no leader, quorum or health.
     pub fn status(&self) -> Arc<ClusterStatus> {
         let status = Arc::clone(&self.deps().status.borrow());
-        if self.is_stuck() { Arc::new(expired(&status)) } else { status }
+        if self.is_stuck() { Arc::new(expired(&status).with_verdict()) } else { status }
     }
 
     /// Returns true if the Raft runtime has stopped refreshing the status.

@@ -20,9 +20,9 @@ const SCORES_MAX: usize = 1000;
 /// A fingerprint with a lower score than this looks absent, not weak.
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
-const IS_SUBTRACTED: &str = "somebody seems to have subtracted another copy's watermark from this \
-    image, as a forger with two copies might. The named recipient may be innocent, so do not act \
-    on the name alone: find out who could have had this recipient's copy and a second one";
+const IS_SUBTRACTED: &str = "somebody seems to have subtracted another copy's watermark from this image, as a forger with \
+     two copies might, so the named recipient may be innocent; do not act on the name alone: find \
+     out who could have had this recipient's copy and a second one";
 const IS_UNRECORDED: &str =
     "the watermark matches a key of this cluster, but the ledger has no record of it";
 
@@ -332,7 +332,7 @@ fn stray_lead(
     let record = if stray == Stray::Unrecorded { None } else { stored };
     let Some(record) = record else {
         let message =
-            format!("{IS_UNRECORDED}; the copy may be newer than a restored backup, or forged");
+            format!("{IS_UNRECORDED}, so the copy may be newer than a restored backup, or forged");
         return Ok(Lead {
             kind: LeadKind::Unrecorded,
             image: None,

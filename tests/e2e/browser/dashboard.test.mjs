@@ -85,7 +85,7 @@ describe("three nodes", () => {
 
   test("bootstrap is shown live", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await textIs(page, "#banner", /^No leader\. n2 and n3 are down\. The cluster has not formed yet/);
+      await textIs(page, "#banner", /^No cluster yet\. n2 and n3 are down\. The cluster has not formed yet/);
       cluster.run("n2");
       cluster.run("n3");
       const leader = await healthyLeader(page);
@@ -749,6 +749,7 @@ describe("three nodes", () => {
       await textIs(page, "#bench-now", /[1-9]\d* ok, 0 failed/);
       await textIs(page, "#bench-outcome h2", /^Done$/);
       assert.match(await page.textContent("#bench-outcome dl"), /ok, 0 failed.*Latencyp50/);
+      await textIs(page, "#bench-outcome .message.good", /^PASS: all [\d,]+ requests succeeded\.$/);
       assert.ok((await page.$$(".chart:last-child .u-series")).length >= 4, "a line for each node");
       assert.ok((await (await ended).json()).deleted > 0, "the test records are deleted");
       assert.equal(await total(), before);
@@ -1201,6 +1202,39 @@ test("in solo mode no node is shown as the leader of the cluster, and the page l
   });
 });
 
+test("the banner is true throughout a planned restart, a kill of a frozen node, and a second loss", async (context) => {
+  const cluster = await Cluster.start(3);
+  context.after(() => cluster.stop());
+  const { leader_id: leader } = await cluster.healthy("n1");
+  const [home, other] = ["n1", "n2", "n3"].filter((node) => node !== leader);
+  await withPage(cluster.url(home), {}, async (page) => {
+    await healthyLeader(page);
+    await page.evaluate(() => {
+      const banner = document.getElementById("banner");
+      window.banners = [];
+      new MutationObserver(() => window.banners.push(banner.textContent)).observe(banner, { childList: true });
+    });
+    const newBanners = () => page.evaluate(() => window.banners.splice(0).join("\n"));
+
+    const { process: stopped } = cluster.nodes.get(leader);
+    stopped.kill("SIGTERM");
+    await once(stopped, "exit");
+    await textIs(page, "#banner", new RegExp(`${leader} is down`));
+    cluster.run(leader);
+    await healthyLeader(page);
+    assert.doesNotMatch(await newBanners(), /No quorum|Writes fail/);
+
+    await press(page, `Freeze ${other}`, "10000");
+    await textIs(page, "#banner", new RegExp(`${other} is frozen`));
+    await cluster.kill(other);
+    await textIs(page, "#banner", new RegExp(`${other} is down`));
+
+    await cluster.kill(leader);
+    await textIs(page, "#banner", /^No quorum\./);
+    assert.doesNotMatch(await newBanners(), /are down.*If one more node fails/);
+  });
+});
+
 test("a node in solo mode embeds and extracts without records, and does not mark", async (context) => {
   const cluster = await Cluster.start(3, { only: 1 });
   context.after(() => cluster.stop());
@@ -1234,10 +1268,10 @@ test("a node in solo mode embeds and extracts without records, and does not mark
     await page.fill("#bench-amount", "3");
     await page.click("#bench-start");
     await textIs(page, "#bench-outcome h2", /^Done$/);
-    assert.match(await page.textContent("#bench-outcome dl"), /^Requests6 ok \(6 without a record\), 0 failed/);
+    assert.match(await page.textContent("#bench-outcome dl"), /^Requests0 ok, 6 without a record, 0 failed/);
     await page.selectOption("#bench-mode", "roundtrip");
     await page.click("#bench-start");
-    await textIs(page, "#bench-outcome .message.warn", /^6 embeds made no record/);
+    await textIs(page, "#bench-outcome .message.bad", /^FAIL: 6 of 6 requests stored nothing/);
   });
 });
 

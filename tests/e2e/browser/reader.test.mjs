@@ -156,7 +156,7 @@ function withCommand({ image, key, keyFile }) {
   const out = mkdtempSync(join(dir, "out-"));
   const flags = key || keyFile ? ["--passphrase-file", key ?? keyFile] : [];
   const { status, stderr } = spawnSync(STEGCLUSTER, ["extract", image, "--out", out, ...flags], { encoding: "utf8" });
-  if (status !== 0) return { error: stderr.replace(`stegcluster: ${image}: `, "").trim() };
+  if (status !== 0) return { error: stderr.replace(`error: ${image}: `, "").replace("\nhint: ", "; ").trim() };
   const [name] = readdirSync(out);
   return { name, base64: readFileSync(join(out, name)).toString("base64") };
 }

@@ -144,11 +144,11 @@ impl Conflict {
             ),
             Self::Original => format!(
                 "{name} exists already, and is the unmarked original; do not send it to {to}. \
-                 Add --force to replace that file with a marked copy"
+                 --force replaces it with a marked copy"
             ),
             Self::Unknown => format!(
                 "{name} exists already, but this ledger has no record of it: it was edited, is no \
-                 copy, or belongs to another ledger. Trace it before you send it to {to}, or \
+                 copy, or belongs to another ledger; trace it before you send it to {to}, or \
                  overwrite it with --force"
             ),
         }

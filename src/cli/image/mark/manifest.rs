@@ -330,9 +330,9 @@ impl Manifest {
                 (Some(new), _) => self.check_address(row, new)?,
                 (None, Some(new)) => bail!(
                     "{path} lists {email} as {name}, not as {new}, so this address would get its \
-                     copies twice. Change the name in your list back to {name}. If another person \
-                     in the list is also called {name}, give that person a different name. Or, to \
-                     use the name {new}, first delete the image files that were made for {name}"
+                     copies twice; change the name in your list back to {name}, and give any \
+                     namesake another name. To use {new} instead, first delete the files that \
+                     were made for {name}"
                 ),
                 (None, None) => {}
             }
@@ -344,9 +344,9 @@ impl Manifest {
         let path = self.path().escaped();
         ensure!(
             new.eq_ignore_ascii_case(email),
-            "{path} lists {name} with the address {email}, not {new}. If these are two people, give \
-             the new person a different name in your list. If the address has changed, correct it \
-             in {path}"
+            "{path} lists {name} with the address {email}, not {new}; if these are two people, \
+             give the new person a different name in your list. If the address has changed, \
+             correct it in {path}"
         );
         Ok(())
     }

@@ -30,7 +30,6 @@ use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
-use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest};
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
@@ -399,9 +398,9 @@ impl Marker<'_> {
             .collect_vec();
         if let Err(error) = result {
             errors.push(self.no_copy_from(outcomes.len()));
-            return Err(error.context(errors.join("\n  ")));
+            return Err(error.context(errors.join("\n")));
         }
-        ensure!(errors.is_empty(), "{}", errors.join("\n  "));
+        ensure!(errors.is_empty(), "{}", errors.join("\n"));
         source.renew_reference(&outcomes)?;
         Ok(Processed::Done(()))
     }
@@ -563,7 +562,7 @@ impl Marker<'_> {
             }
         }
         for warning in written.iter().flat_map(|(_, response)| &response.warnings).unique() {
-            messages.warn(source.path, &warning_text(warning));
+            messages.pass_on(source.path, warning);
         }
         if kept.iter().any(|record| record.cover_sha256 != source.sha256) {
             messages.warn(source.path, EARLIER_METADATA);
@@ -596,16 +595,16 @@ impl Marker<'_> {
             print(format!("kept {} of an earlier run", counted(counts.kept, "copy")));
         }
         if counts.unchecked > 0 {
-            output::eprint(&format!(
-                "warning: the ledger does not say which options, such as --metadata, were used \
-                 for {}, so they may differ from those of this run. --force makes all copies \
-                 again; the copies that you have sent stay traceable",
+            output::warning(&format!(
+                "the ledger does not say which options, such as --metadata, were used for {}, so \
+                 they may differ from those of this run; --force makes all copies again, and \
+                 those that you have sent stay traceable",
                 counted(counts.unchecked, "older copy")
             ));
         }
         for manifest in self.manifests.values().map(Mutex::lock).filter(|it| !it.is_empty()) {
             print(format!("the copies are listed in {}", manifest.path().escaped()));
-            let others = manifest.other_names(self.delivery.recipients).join("; ");
+            let others = manifest.other_names(self.delivery.recipients).join(", ");
             if !others.is_empty() {
                 output::warn(
                     &manifest.path(),
@@ -652,10 +651,10 @@ fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
     if list.format == ListFormat::Csv {
         output::eprint(&format!("{}: {}", context(), describe_columns(&list)));
     }
-    list.warnings.iter().for_each(|warning| output::error(warning));
+    list.warnings.iter().for_each(|warning| output::warning(warning));
     for name in args.recipients.iter().filter(|name| name.as_str().contains(',')) {
-        output::error(&format!(
-            "\"{name}\" counts as one recipient, who gets one copy. For several, repeat --for"
+        output::warning(&format!(
+            "\"{name}\" counts as one recipient, who gets one copy; for several, repeat --for"
         ));
     }
     Ok(list.recipients)

@@ -49,9 +49,7 @@ pub fn send_to_own_node(
         return Err(interrupt::error().into());
     }
     if let Err(error) = result {
-        output::eprint(&format!(
-            "warning: the originals that an earlier version has listed may not be used: {error:#}"
-        ));
+        output::warning(&format!("the listed originals may not be used: {error:#}"));
     }
     Ok(())
 }
@@ -95,14 +93,14 @@ fn send(list: &OriginalList, node: &Client, consistency: Consistency) -> Result<
     }
     if let Some(refusal) = refusal? {
         anyhow::bail!(
-            "your node keeps no reference, because {refusal}. Change that, or delete {}",
+            "your node keeps no reference, because {refusal}; change that, or delete {}",
             list.dir().escaped()
         );
     }
     let left = references::missing(node, &ids, false, consistency)?;
     if let Some(example) = listed.iter().find(|entry| left.contains(&entry.pixel_digest)) {
-        output::eprint(&format!(
-            "your node still lacks {}, such as {}. A later trace sends each one that is back in its \
+        output::warning(&format!(
+            "your node still lacks {}, such as {}; a later trace sends each one that is back in its \
              place, unchanged",
             counted(left.len(), "listed original"),
             example.path.escaped()

@@ -35,8 +35,8 @@ use crate::flags::servers::{ServersArgs, watermark_client};
 use crate::output;
 use crate::output::destination::Destination;
 
-const BLIND_CAVEAT: &str = "no original was used, so the check for forgeries was skipped. Before you \
-    accuse anybody, trace again without --blind";
+const BLIND_CAVEAT: &str = "no original was used, so the check for forgeries was skipped; before you accuse anybody, \
+     trace again without --blind";
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///
@@ -147,7 +147,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     let jobs = images.into_iter().map(job).collect();
     let results = batch.run(&client, jobs, |path, source, out| tracer.trace(path, source, out));
     if args.blind && !results.is_empty() {
-        output::error(&format!("--blind: {BLIND_CAVEAT}"));
+        output::warning(&format!("--blind: {BLIND_CAVEAT}"));
     }
     Ok(overview::finish(batch, results))
 }
@@ -207,7 +207,7 @@ impl Tracer<'_> {
             messages.print(format!("{}: {}\n", path.escaped(), self.lines(&response).join("\n  ")));
         }
         for warning in &warnings {
-            messages.warn(path, &advice::warning_text(warning));
+            messages.pass_on(path, warning);
         }
         if let Some(target) = &self.report {
             target.write(self.report_page(path, &file, &response)?.as_bytes())?;

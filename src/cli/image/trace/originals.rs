@@ -89,7 +89,7 @@ impl Originals {
             let name = path.escaped();
             let role = match look_up(path, client, consistency) {
                 Err(error) if is_batch && cannot_be_marked(&error) => {
-                    output::error(&format!("--original: skipped {error:#}"));
+                    output::warning(&format!("--original: skipped {error:#}"));
                     continue;
                 }
                 role => role?,
@@ -111,9 +111,9 @@ impl Originals {
         );
         if skipped > 0 {
             let skipped = counted(skipped, "file");
-            output::error(&format!(
-                "--original: skipped {skipped} from which no copy was marked. If an original that \
-                 you need was skipped, {ORIGINAL_ADVICE}"
+            output::warning(&format!(
+                "--original: skipped {skipped} from which no copy was marked; if you need one of \
+                 them, {ORIGINAL_ADVICE}"
             ));
         }
         let files = known.into_iter().unique_by(|it| it.marked_as.clone()).collect_vec();
@@ -138,8 +138,8 @@ impl Originals {
             self.refused = references::missing(client, &ids, false, consistency)?;
             ensure!(
                 self.refused.len() <= TRACE_ORIGINALS_MAX,
-                "--original: the node cannot search so many files, because it keeps no reference of \
-                 them: {refusal}. Change that, or pass at most {TRACE_ORIGINALS_MAX} originals"
+                "--original: the node cannot search so many files, because it keeps no reference \
+                 of them: {refusal}; change that, or pass at most {TRACE_ORIGINALS_MAX} originals"
             );
         }
         Ok(())

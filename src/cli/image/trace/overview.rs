@@ -39,7 +39,7 @@ pub fn advice_for_misses(remedy: Remedy) -> String {
 
 /// Prints what was deferred, and the summary of `batch`. Returns the exit code.
 pub fn finish(batch: Batch, results: Vec<ImageResult>) -> exit::Code {
-    results.iter().flat_map(|result| &result.advice).unique().for_each(|it| output::error(it));
+    results.iter().flat_map(|result| &result.advice).unique().for_each(|it| output::warning(it));
     let traced = results.iter().filter(|result| result.is_traced).count();
     let untraced = results.len() - traced;
     let recipients = results.iter().flat_map(|result| &result.recipients).unique().join("; ");

@@ -197,9 +197,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     print_keys(&header, source.first().copied(), args.secret_file.as_deref());
     if (args.stale || without_files.contains(server)) && !others.is_empty() {
-        output::eprint(
-            "warning: this was a stale read; other nodes may have newer records or keys",
-        );
+        output::warning(&"this was a stale read, so other nodes may have newer records or keys");
     }
     problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
     Ok(if is_complete { exit::OK } else { exit::FAILED })
@@ -282,10 +280,8 @@ fn with_advice(error: ClientError) -> anyhow::Error {
         ClientError::Rejected { server, code: Some(Code::NoQuorum), .. } => {
             ClientError::NoQuorum { advice: format!("{server} may lack records") }.into()
         }
-        ClientError::NoResponse { .. } => anyhow::Error::new(error).context(
-            "the node did not send its whole ledger. Its log names the cause; for damaged files, \
-             see repair.md",
-        ),
+        ClientError::NoResponse { .. } => anyhow::Error::new(error)
+            .context("the node did not send its whole ledger, and its log names the cause"),
         _ => error.into(),
     }
 }
@@ -397,7 +393,10 @@ mod tests {
         assert_eq!(no_quorum, format!("no quorum: {SERVER} may lack records"));
         let cause = TransportError::ResponseTimeout;
         let broken = advice(ClientError::NoResponse { server: SERVER.into(), cause });
-        assert!(broken.contains("repair.md") && broken.ends_with("timed out"), "{broken}");
+        assert!(
+            broken.contains("its log names the cause") && broken.ends_with("timed out"),
+            "{broken}"
+        );
         let denied = ClientError::rejected(SERVER, 403, None, b"no token");
         assert_eq!(advice(denied.clone()), denied.to_string());
     }

@@ -63,7 +63,7 @@ impl ReferenceUpload {
         let RestoreReferencesResponse { invalid, refused, refusal, .. } = &self.total;
         match refusal {
             Some(refusal) => Some(format!(
-                "the node has not kept {}, because {refusal}. Change that, and repeat the command",
+                "the node has not kept {}, because {refusal}; change that, and repeat the command",
                 counted(refused, "reference")
             )),
             None if *invalid > 0 => Some(format!(

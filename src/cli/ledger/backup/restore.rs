@@ -86,10 +86,11 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let mut code = exit::OK;
     let mut require = |result: Result<()>| match result {
         Err(error) if args.partial => {
-            code = output::fail(exit::FAILED, &format!("{error:#}; restoring the rest"));
+            code =
+                output::fail(exit::FAILED, &format!("restoring only the rest, because {error:#}"));
             Ok(())
         }
-        result => result.context("no record was restored (see --partial)"),
+        result => result.context("no record was restored, because --partial is not given"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
     let cluster = args.servers.ledger_cluster_or_new(args.init)?;
@@ -124,7 +125,10 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     });
     let sent = sent.and_then(|_| upload.flush(&client));
     sent.and_then(|()| reference_upload.flush(&client)).with_context(|| {
-        format!("added at least {}; repeat the command", counted(upload.total.added, "record"))
+        format!(
+            "the restore has stopped after at least {}, and can be repeated",
+            counted(upload.total.added, "record")
+        )
     })?;
     bar.finish_and_clear();
     if let Some(problem) = reference_upload.problem() {

@@ -25,44 +25,43 @@ pub struct Conversion {
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum OldDataError {
     #[error(
-        "data directory {} is from version 0.3.0 or older, so its ledger must move to a new cluster. \
-         Its {} and {} are now in the backup {}.{} The backup has the watermark keys unencrypted, so \
-         copy it to a private place outside the directory. If the cluster had other nodes, do the \
-         same there, and restore their backups too: each may have records that the others lack. To \
-         restore the copy, {}",
+        "data directory {} is from version 0.3.0 or older, so its {} and {} are now in the backup \
+         {};{} copy it to a private place, because it has the watermark keys unencrypted. Do the \
+         same on the cluster's other nodes, which may have other records. To restore the copies, \
+         {}",
         dir.display(), counted(saved.records, "record"), counted(saved.keys, "watermark key"),
         saved.backup.display(), describe_conflicts(saved),
         Step::RestoreBackup(NodeRef::in_dir(dir))
     )]
     BecameBackup { dir: PathBuf, saved: Box<Conversion> },
     #[error(
-        "data directory {} is from version 0.3.0 or older, and its ledger cannot be saved as a \
-         backup: {cause}. Its data is unchanged. {}",
+        "data directory {} is from version 0.3.0 or older, and is unchanged, because its ledger \
+         cannot be saved as a backup: {cause}; {}",
         dir.display(),
         if cause.is_disk_full() {
-            "Make room for two more copies of it, and start the node again"
+            "make room for two more copies of it, and start the node again"
         } else {
-            "Start the node again once that is mended, or use the directory of another node"
+            "start the node again once that is mended, or use the directory of another node"
         }
     )]
     NoBackup { dir: PathBuf, cause: Cause },
     #[error(
-        "data directory {} is from an earlier version, and cannot be upgraded: {cause}. Nothing is \
-         lost. {}, and start the node again",
+        "data directory {} is from an earlier version, and is unchanged, because it cannot be \
+         upgraded: {cause}; {}, and start the node again",
         dir.display(),
-        if cause.is_disk_full() { "Make room for a copy of it" } else { "Mend that" }
+        if cause.is_disk_full() { "make room for a copy of it" } else { "mend that" }
     )]
     NotUpgraded { dir: PathBuf, cause: Cause },
     #[error(
-        "data directory {} is from an earlier version; nothing was changed. Start its node once \
-         with this version, which needs no quorum to upgrade the directory. Then stop the node, and \
-         repeat this command",
+        "nothing was changed, because data directory {} is from an earlier version; start its \
+         node once with this version, which needs no quorum to upgrade it. Then stop the node, \
+         and repeat this command",
         dir.display()
     )]
     NeedsUpgrade { dir: PathBuf },
     #[error(
         "data directory {} is from version 0.3.0 or older, so its ledger must move to a new \
-         cluster, which needs no `recover`. To save the ledger as a backup, {}",
+         cluster, which needs no `recover`; to save the ledger as a backup, {}",
         dir.display(), Step::StartHere(NodeRef::in_dir(dir))
     )]
     NeedsBackup { dir: PathBuf },
@@ -87,8 +86,7 @@ impl OldDataError {
 fn describe_conflicts(saved: &Conversion) -> String {
     let Some((file, records)) = &saved.conflicts else { return String::new() };
     format!(
-        " The backup lacks {} from solo mode, because a ledger has only one record of each copy. \
-         Keep {} too, which has what the backup lacks.",
+        " keep {1} too, which has {0} from solo mode that the backup lacks. Then",
         counted(*records, "record"),
         file.display()
     )

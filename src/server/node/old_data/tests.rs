@@ -207,7 +207,7 @@ fn journal_record_that_conflicts_with_the_ledger_is_kept_in_a_second_file() {
     let message = upgrade(dir.path()).unwrap_err().to_string();
     let file = dir.path().join(backup::CONFLICTS_FILE);
     assert!(
-        message.contains("lacks 1 record") && message.contains(file.to_str().unwrap()),
+        message.contains("has 1 record from solo mode") && message.contains(file.to_str().unwrap()),
         "{message}"
     );
     assert_eq!(serde_json::from_slice::<Record>(&fs::read(file).unwrap()).unwrap(), solo);

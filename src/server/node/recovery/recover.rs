@@ -67,7 +67,7 @@ pub enum RecoverError {
     #[error("{node} is already a single-node cluster; start it")]
     SingleNode { node: String },
     #[error(
-        "{}: the data is beyond repair ({cause}). To restore a backup, {}",
+        "{}: the data is beyond repair ({cause}); to restore a backup, {}",
         dir.display(), Step::RestoreBackup(NodeRef::in_dir(dir))
     )]
     Unrecoverable { dir: PathBuf, cause: String },
@@ -76,9 +76,8 @@ pub enum RecoverError {
     #[error("{} belongs to user {uid}; run this command with sudo -u '#{uid}'", dir.display())]
     OtherUser { dir: PathBuf, uid: u32 },
     #[error(
-        "{0}. Run `recover` on another node instead, or restore a backup. If you can do neither, \
-         try --accept-corruption. If only the last writes are missing, that flag keeps everything \
-         before them, but acknowledged records may be lost"
+        "{0}; run `recover` on another node, or restore a backup. Only if you can do neither, try \
+         --accept-corruption, with which acknowledged records may be lost"
     )]
     Corrupt(String),
     #[error(transparent)]

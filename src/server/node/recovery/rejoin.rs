@@ -111,8 +111,8 @@ fn request_identity(
                 logged_at = Some(clock::now());
                 tracing::error!(
                     dir = %config.data_dir.display(), cause = %quarantine.cause(), %rejection,
-                    "this node's data is corrupt. The node will rejoin as a new member as soon as \
-                     the other members have a quorum. If too many of them are permanently lost, {}",
+                    "this node's data is corrupt, and it rejoins as a new member once the others \
+                     have a quorum; if too many of them are permanently lost, {}",
                     Step::RecoverAnywhere
                 );
             }

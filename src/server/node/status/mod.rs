@@ -317,8 +317,8 @@ impl StatusPublisher {
         } else {
             let peers = diverged.iter().join(", ");
             let warning = format!(
-                "the ledgers have diverged: this node has other records than {peers}. Keep all data \
-                 directories, and see \"Diverged ledgers\" in repair.md"
+                "the ledgers have diverged: this node has other records than {peers}; keep all \
+                 data directories, and see \"Diverged ledgers\" in repair.md"
             );
             warnings.set(DIVERGED_WARNING, warning);
         }
@@ -336,10 +336,10 @@ impl StatusPublisher {
             }
             // The watchdog and the admin executor log this node's other problems.
             _ if *peer == self.replica.config.id => {}
-            _ if node.healthy => tracing::info!(%peer, "the node is healthy"),
-            _ if !node.responds => tracing::warn!(%peer, "the node does not respond"),
-            Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
-            None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
+            _ if node.healthy => tracing::info!(%peer, "{peer} is healthy"),
+            _ if !node.responds => tracing::warn!(%peer, "{peer} does not respond"),
+            Some(cause) => tracing::warn!(%peer, %cause, "{peer} is unhealthy"),
+            None => tracing::warn!(%peer, cause = %node.mode, "{peer} is unhealthy"),
         }
         // "n2 is down, reported by n2" would help nobody. The other nodes report this one.
         if *peer != self.replica.config.id {

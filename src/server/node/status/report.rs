@@ -123,7 +123,8 @@ impl StatusPublisher {
         own.commit = view.committed;
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);
-        own.fsync_p99_ms = quantile_ms(&self.replica.metrics.raft_fsync_seconds, 0.99);
+        own.fsync_p99_ms =
+            Some(self.replica.metrics.raft_fsync_p99_seconds.get() * 1e3).filter(|ms| *ms > 0.0);
         own.detector = Some(self.replica.suspicion.liveness().into());
         let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
         (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
@@ -238,7 +239,9 @@ impl StatusPublisher {
             nodes,
             invited: non_members::invited(&self.replica),
             lost_data: self.replica.members.without_data().into_iter().map(|it| it.name).collect(),
+            verdict: None,
         }
+        .with_verdict()
     }
 
     fn leader_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
@@ -296,19 +299,4 @@ fn peer_status(
         node.role = Role::Follower;
     }
     node
-}
-
-/// Returns the quantile in milliseconds, rounded up to the bound of its bucket. `None` if there are
-/// no samples, or if the quantile is above the last bound.
-fn quantile_ms(histogram: &prometheus::Histogram, quantile: f64) -> Option<f64> {
-    use prometheus::core::Metric;
-    let metric = histogram.metric();
-    let histogram = metric.get_histogram();
-    let rank = histogram.get_sample_count() as f64 * quantile;
-    if histogram.get_sample_count() == 0 {
-        return None;
-    }
-    let bucket =
-        histogram.get_bucket().iter().find(|bucket| bucket.cumulative_count() as f64 >= rank);
-    bucket.map(|bucket| bucket.upper_bound() * 1e3)
 }

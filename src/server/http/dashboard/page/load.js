@@ -11,6 +11,7 @@ import { reachable } from "./streams.js";
 import { millis, number, plural, rate } from "./format.js";
 
 const NODE_COLORS = ["--c1", "--c2", "--c3", "--c4", "--c5", "--c6", "--c7"];
+const FAILED_PERCENT_MAX = 1;
 const TICK_MS = 250;
 const END_TIMEOUT_MS = 2000;
 // A request is repeated for this long. That outlasts an election, and a node's wait for a commit.
@@ -112,10 +113,13 @@ class Run {
 
   succeeded({ node, headers }, elapsed_ms) {
     const now = performance.now();
-    this.gap = Math.max(this.gap, now - this.last);
-    this.last = now;
-    this.ok += 1;
-    if (headers.get("x-durability") === "none") this.unrecorded += 1;
+    if (headers.get("x-durability") === "none") {
+      this.unrecorded += 1;
+    } else {
+      this.gap = Math.max(this.gap, now - this.last);
+      this.last = now;
+      this.ok += 1;
+    }
     this.times.push(elapsed_ms);
     this.recent.push(elapsed_ms);
     this.perNode[node] = (this.perNode[node] ?? 0) + 1;
@@ -160,7 +164,17 @@ function tick(run, charts, before) {
   return { t_s, ok: run.ok, failed: run.failed, perNode: { ...run.perNode } };
 }
 
-const counts = (run) => `${number(run.ok)} ok${run.unrecorded ? ` (${number(run.unrecorded)} without a record)` : ""}, ${number(run.failed)} failed, ${number(run.retried)} retried`;
+const counts = (run) => `${number(run.ok)} ok${run.unrecorded ? `, ${number(run.unrecorded)} without a record` : ""}, ${number(run.failed)} failed, ${number(run.retried)} retried`;
+
+/** Returns the verdict of `bench` with its default limit. See `ops/load/verdict.rs`. */
+function verdict({ ok, unrecorded, failed }) {
+  const requests = plural(ok + unrecorded + failed, "request");
+  if (unrecorded) return note("bad", `FAIL: ${number(unrecorded)} of ${requests} stored nothing, because a node had no quorum, or had reached its limit for visitors.`);
+  if (!ok && !failed) return note("bad", "FAIL: no request was completed.");
+  if (!failed) return note("good", `PASS: all ${requests} succeeded.`);
+  const hasPassed = (100 * failed) / (ok + failed) < FAILED_PERCENT_MAX;
+  return note(hasPassed ? "good" : "bad", `${hasPassed ? "PASS" : "FAIL"}: ${number(failed)} of ${requests} failed, and the limit is ${FAILED_PERCENT_MAX} %.`);
+}
 
 function report(run) {
   const now = performance.now();
@@ -201,8 +215,7 @@ async function sendLoad({ signal, progress, show }) {
     if (!before.t_s || performance.now() - run.started - before.t_s * 1000 > TICK_MS / 2) tick(run, charts, before);
     const save = h("button", { type: "button", id: "charts-save", click: () => saveCharts(Object.values(charts), "stegcluster-load.png") }, "Save the charts");
     const failure = run.lastError && errorNote(`complete ${number(run.failed)} of the requests`, run.lastError);
-    const unrecorded = run.unrecorded && note("warn", `${plural(run.unrecorded, "embed")} made no record, because a node had no quorum, or had reached its limit for visitors.`);
-    show(resultHead(cancel.signal.aborted ? "Cancelled" : "Done", save), failure, unrecorded, report(run), ...pictures);
+    show(resultHead(cancel.signal.aborted ? "Cancelled" : "Done", save), cancel.signal.aborted ? null : verdict(run), failure, report(run), ...pictures);
   } finally {
     // Ignore errors: the run then expires.
     request(`/api/test-runs/${run.id}/end`, { node: state.primary, method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});

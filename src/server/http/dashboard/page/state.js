@@ -109,7 +109,7 @@ const isFrozen = (name) => state.own.get(name)?.at < frozenAt.get(name) + LAST_W
  */
 export function nodes() {
   return (state.status?.nodes ?? []).map((node) => {
-    if (!node.healthy && isFrozen(node.id)) return { ...node, faults: ["freeze"], cut_links: {} };
+    if (!node.healthy && node.link_failure !== "refused" && isFrozen(node.id)) return { ...node, faults: ["freeze"], cut_links: {} };
     const own = ownReport(node.id);
     // The faults of a node that nobody reaches may have ended.
     const { faults = [], cut_links = {} } = own ?? (node.responds ? node : {});

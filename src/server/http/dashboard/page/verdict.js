@@ -1,20 +1,16 @@
-// The verdict above every view: who leads, which nodes are not healthy, and where to continue if
-// the node of this page is gone. Start at `show`.
+// The banner above every view: the node's verdict (`api/verdict.rs`), which nodes are not healthy,
+// and where to continue if the node of this page is gone. Start at `show`.
 
 import { byId, h, prose, setText } from "./dom.js";
 import { list, plural, sentence } from "./format.js";
 import { currentView } from "./router.js";
-import { healthOf, isFromSoloNode, isSolo, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
+import { healthOf, isSolo, nodeUrl, nodes, on, roleOf, state, workingLeader } from "./state.js";
 import { alternatives, isOwnNodeGone, isSilent, ownStatus } from "./streams.js";
 
 /** The content of the verdict, as JSON. Drawing it again would take the focus from its links. */
 let shown = "";
 
-function headline(all) {
-  if (workingLeader()) return `${workingLeader()} leads.`;
-  if (state.status.cluster_uuid) return state.status.quorum ? "No leader." : "No quorum.";
-  return all.some(isSolo) ? "No cluster yet." : "No leader.";
-}
+const TONES = { healthy: "good", degraded: "warn", no_quorum: "bad" };
 
 /** Returns sentences such as "n2 and n3 are down.", one for each kind of problem. */
 function problems(unhealthy) {
@@ -41,25 +37,6 @@ function soloNodes(all) {
   return [`${list(names)} ${names.length > 1 ? "are" : "is"} in solo mode, and cannot store records.`];
 }
 
-/** Returns what the cluster can still do. */
-function consequence(status) {
-  if (isFromSoloNode(status)) return "Embed and Extract work, but make no records.";
-  if (!status.cluster_uuid) return "The cluster has not formed yet.";
-  if (!status.quorum) return "Writes fail until more than half of the nodes (a quorum) reach each other again.";
-  return status.can_lose > 0 ? `The cluster survives the loss of ${plural(status.can_lose, "node")}.` : "If one more node fails, the cluster cannot store new records.";
-}
-
-/** The style sheet hides a good verdict on a single node. */
-function singleNodeVerdict(node, isGood) {
-  if (!isGood) {
-    const title = healthOf(node) === "healthy" ? `${node.id} cannot store records.` : problems([node])[0];
-    return { tone: "bad", title, sentences: ["It is the only node."] };
-  }
-  const title = `${node.id} is healthy.`;
-  if (warnings().length) return { tone: "warn", title, sentences: [`It has ${plural(warnings().length, "warning")}, in the view Cluster.`] };
-  return { tone: "good", title, sentences: ["It is the only node."] };
-}
-
 /** Returns `{tone, title, sentences}`. */
 function verdict() {
   const { status } = state;
@@ -71,14 +48,18 @@ function verdict() {
     const lastAt = new Date(state.statusTime_ms).toLocaleTimeString("en-GB");
     return { tone: "bad", title: state.streams.size > 1 ? "No node responds." : gone, sentences: [`This page shows the state at ${lastAt}.`] };
   }
+  const { health = "degraded", title = "", outlook = "" } = status.verdict ?? {};
   const all = nodes();
   const unhealthy = all.filter((node) => healthOf(node) !== "healthy");
-  const isGood = status.quorum && status.healthy && !unhealthy.length && !isOwnNodeGone();
-  if (all.length === 1) return singleNodeVerdict(all[0], isGood);
-  const title = headline(all);
-  if (isGood) return { tone: "good", title, sentences: [`All ${all.length} nodes healthy.`, consequence(status)] };
-  const health = isOwnNodeGone() ? [gone, ...problems(unhealthy.filter((node) => node.id !== state.home))] : problems(unhealthy);
-  return { tone: status.quorum || all.some(isSolo) ? "warn" : "bad", title, sentences: [...health, ...powerlessLeaders(all), ...soloNodes(all), consequence(status)] };
+  const absent = isOwnNodeGone() ? [gone, ...problems(unhealthy.filter((node) => node.id !== state.home))] : problems(unhealthy);
+  if (health !== "healthy" || absent.length) {
+    const tone = health === "healthy" || all.some(isSolo) ? "warn" : TONES[health];
+    return { tone, title, sentences: [...absent, ...powerlessLeaders(all), ...soloNodes(all), outlook] };
+  }
+  if (all.length > 1) return { tone: TONES[health], title, sentences: [`All ${all.length} nodes healthy.`, outlook] };
+  // The style sheet hides a good verdict on a single node.
+  if (warnings().length) return { tone: "warn", title, sentences: [`It has ${plural(warnings().length, "warning")}, in the view Cluster.`] };
+  return { tone: TONES[health], title, sentences: [outlook] };
 }
 
 /** Returns the warnings of the own node, but not one that only says which nodes it waits for. */

@@ -8,7 +8,7 @@
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
-# `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
+# `namespaces`: also iproute2, pkill, curl and openssl, for the tests with several machines on Linux.
 # `wrk`: also wrk, a load generator that is not ours.
 # `strace`: also strace, with which tests kill a migration at each step. Only on Linux.
 # `lints`: also git, clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
@@ -205,6 +205,7 @@ package() {
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
     dnf.ip) echo iproute ;;
+    dnf.pkill) echo procps-ng ;;
     dnf.shellcheck) echo ShellCheck ;;
     apt-get.firefox) echo firefox-esr ;;
     apt-get.python3) echo python3 python3-venv ;;
@@ -238,6 +239,7 @@ package() {
     apk.jpegtran) echo libjpeg-turbo-utils ;;
     apk.static_libraries) echo musl-dev libstdc++-dev ;;
     *.ip) echo iproute2 ;;
+    *.pkill) echo procps ;;
     *) echo "$1" ;;
   esac
 }
@@ -316,7 +318,7 @@ need make
 ! wants firefox || have_firefox || missing="$missing firefox"
 ! wants python || have_python || missing="$missing python3"
 if [ "$(uname)" = Linux ]; then
-  ! wants namespaces || need ip curl openssl
+  ! wants namespaces || need ip pkill curl openssl
   ! wants strace || need strace
 fi
 ! wants wrk || need wrk

@@ -416,7 +416,7 @@ fn init(node: &NodeRef, runner: Runner) -> String {
 fn add_machines(node: &NodeRef, runner: Runner) -> String {
     match runner {
         Runner::Terminal => format!(
-            "run `stegcluster serve{} --listen 0.0.0.0`, and then `stegcluster members invite`",
+            "run `stegcluster serve --restart{} --listen 0.0.0.0`, and then `stegcluster members invite`",
             node.dir_flag()
         ),
         Runner::Systemd => format!(

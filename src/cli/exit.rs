@@ -13,6 +13,7 @@ use stegcluster_config::ConfigError;
 use stegcluster_config::ledger::choice::NoChoice;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
+use stegcluster_ops::load::LoadError;
 use stegcluster_server::node::ServeError;
 
 use crate::on_demand::NoLedger;
@@ -131,6 +132,9 @@ fn from_node_error(error: &NodeError) -> Code {
 /// Returns the error of the request that made a command fail, if any.
 fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
     if let Some(error) = error.downcast_ref::<RetryError>() {
+        return Some(&error.last);
+    }
+    if let Some(LoadError::Preparation(error)) = error.downcast_ref() {
         return Some(&error.last);
     }
     match error.downcast_ref::<DiscoveryError>() {

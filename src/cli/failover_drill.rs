@@ -383,8 +383,12 @@ fn details(report: &DrillReport) -> String {
     let mut text = "\n".to_owned() + &output::table(&header, &rows);
     text += "times as median/longest\n\n";
     text += &format!(
-        "load: ok {}, failed {}, unknown {}, retried {}\n",
-        summary.counts.ok, summary.counts.failed, summary.counts.unknown, summary.counts.retried
+        "load: ok {}, no record {}, failed {}, unknown {}, retried {}\n",
+        summary.counts.ok,
+        summary.counts.no_record,
+        summary.counts.failed,
+        summary.counts.unknown,
+        summary.counts.retried
     );
     text += &format!(
         "history: {} operations with {} reads, {} records were outdated or changed when read\n",

@@ -82,6 +82,6 @@ pub fn is_error(error: &io::Error) -> bool {
 
 /// Tells the user that the command was interrupted, and returns the exit code.
 pub fn report() -> exit::Code {
-    let _ = writeln!(io::stderr(), "stegcluster: interrupted");
+    let _ = writeln!(io::stderr(), "error: interrupted");
     exit::INTERRUPTED
 }

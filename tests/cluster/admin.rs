@@ -57,7 +57,7 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
         output(&args)
     };
     // `recover` must fail while the node is running or could still reach a majority.
-    check(&recover(&["--majority-is-lost"]), 1, &["is in use by process"]);
+    check(&recover(&["--majority-is-lost"]), 1, &["because a node runs in"]);
     cluster.kill(0);
     let majority = "2 of 3 voters respond, and with this node they are a majority";
     check(&recover(&["--majority-is-lost"]), 1, &[majority]);

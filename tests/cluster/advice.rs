@@ -180,7 +180,7 @@ fn meant_to_grow(lab: &mut Lab<'_>) {
         lab.set_aside("n2");
         ["n2", "n3"].iter().for_each(|machine| lab.start_listed(machine, LIST, Some(SECRET)));
     } else {
-        lab.follow("n1", &refusal, "stegcluster serve --listen");
+        lab.follow("n1", &refusal, "stegcluster serve --restart --listen");
         lab.wait("n1", STATUS, "healthy: ");
         lab.invite(&command(&refusal, "members invite"), &["n2", "n3"]);
     }

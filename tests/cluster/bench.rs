@@ -96,7 +96,10 @@ fn json_report_and_exit_code_agree_that_nothing_was_stored() {
     assert_eq!(report["verdict"], "no_quorum", "{report:#}");
     assert_eq!(["ok", "no_record", "failed"].map(|it| report[it].as_u64()), [0, 4, 0].map(Some));
     let page = std::fs::read_to_string(page).unwrap();
-    assert!(page.contains("FAIL") && page.contains("none stored a record"), "{page}");
+    assert!(
+        !page.contains("<header class=\"good\"") && page.contains("none stored a record"),
+        "{page}"
+    );
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn drill_fails_if_its_requests_fail_and_says_that_no_record_was_lost() {
     let cluster = Cluster::formed(3, &[&format!("cover={}", cover.display())]);
     let drill = |flag: &str| {
         let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-        let args = ["failover-drill", "--iterations=1", "--faults=transfer", &servers, flag];
+        let args = ["failover-drill", "--iterations=1", "--faults=transfer", "-v", &servers, flag];
         let output = command(&args.map(str::to_owned)).current_dir(&dir).output().unwrap();
         assert_eq!(output.status.code(), Some(3), "{output:?}");
         String::from_utf8(output.stdout).unwrap()

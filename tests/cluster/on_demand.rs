@@ -346,3 +346,13 @@ fn lock_of_another_program_blocks_neither_serve_nor_its_commands() {
         machines.check("n1", TRACE, 0, &["made for Ida"]);
     });
 }
+
+#[test]
+fn command_passes_on_why_its_node_does_not_start() {
+    on_machines(1, &[], |machines| {
+        let damage = format!("stegcluster init; echo junk > {NODE_DIR}/store/CURRENT");
+        machines.check("n1", &damage, 0, &[]);
+        let parts = ["error: cannot start your node: ", "is corrupt", "hint: restore a backup"];
+        machines.check("n1", "stegcluster records list", 1, &parts);
+    });
+}

@@ -48,7 +48,7 @@ fn lost_ledger_is_replaced_only_after_a_start_over() {
         }
 
         machines.check_refused("n1", "stegcluster serve --init", "No ledger is found");
-        machines.check("n1", "stegcluster start-over", 0, &[NODE_DIR]);
+        machines.check("n1", "stegcluster start-over", 0, &["can now begin a new ledger"]);
         machines.start_node("n1", "stegcluster serve --init");
         machines.wait_healthy("n1");
         machines.check("n1", "stegcluster backup restore b.jsonl", 0, &[]);

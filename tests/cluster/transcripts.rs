@@ -23,6 +23,8 @@ s/n[23] leads/nN leads/
 s/[0-9.]+ (ms|s\b|a second|acknowledged|records on|of 1 election|requests failed)/N \1/g
 s/term [0-9]+/term N/g
 s/token=.*/token=…/
+/by process$/{N;s/\n +/ /}
+s/by process [0-9]+/by process N/
 ";
 const STATUS: &str = "stegcluster status";
 const BENCH: &str = "stegcluster bench --clients 1 --reqs 6";
@@ -36,7 +38,7 @@ struct Terminals<'a> {
 }
 
 fn compare(snapshot: &str, scenario: impl FnOnce(&mut Terminals<'_>)) {
-    on_machines(3, &["mount", "script"], |machines| {
+    on_machines(3, &["mount", "pkill", "script"], |machines| {
         for machine in FOUNDERS {
             fs::write(machines.home(machine).join(".environment"), ENVIRONMENT).unwrap();
             fs::write(machines.home(machine).join("masks"), MASKS).unwrap();
@@ -60,7 +62,7 @@ impl Terminals<'_> {
         let script = format!("({line} || echo exit code $?) 2>&1 </dev/null | sed -E -f masks");
         let output = self.machines.check(machine, &script, 0, &[]);
         self.add(machine, line, &output);
-        commands_in(&output).into_iter().filter(|it| it.contains("stegcluster ")).collect()
+        commands_in(&output).into_iter().filter(|it| it.contains("stegcluster")).collect()
     }
 
     fn add(&mut self, machine: &str, line: &str, output: &str) {
@@ -126,7 +128,8 @@ fn first_day() {
 
         terminals.heading("The guide's test 1: one node of three runs");
         let serve = terminals.machines.serve_line("n1");
-        let on_terminal = format!("script -E never -qfc 'exec {serve}' screen >/dev/null </dev/null");
+        let on_terminal =
+            format!("script -E never -qfc 'exec {serve}' screen >/dev/null </dev/null");
         terminals.machines.start_node("n1", &format!("env NO_COLOR=1 {on_terminal}"));
         terminals.machines.wait("n1", "cat screen", 0, &["Becoming LEADER anyway"]);
         let greeting = r"tr -d '\r' <screen | sed -n '2,/^Ctrl-C/p' | sed -E -f masks";
@@ -189,14 +192,16 @@ fn silent_nodes() {
         terminals.heading("A follower is frozen");
         let node = "$(cat .local/share/stegcluster/node/LOCK)";
         terminals.machines.check("n3", &format!("kill -STOP {node}"), 0, &[]);
-        terminals.show_fault("n1", "n3 is frozen");
-        terminals.machines.check("n3", &format!("kill -CONT {node}"), 0, &[]);
+        let hints = terminals.show_fault("n1", "n3 is frozen");
+        // The laptops share their processes, and those of other tests must get no signal.
+        let only_own = format!("{} --ns {node} --nslist net", hints[0]);
+        terminals.machines.check("n3", &only_own, 0, &[]);
         terminals.settle();
 
         terminals.heading("A laptop has no network");
         terminals.machines.check("n3", "ip addr flush eth0", 0, &[]);
         terminals.show_fault("n1", "n3 is silent");
-        terminals.machines.wait_for_output("n3", STATUS, "solo");
+        terminals.machines.wait_for_output("n3", STATUS, "(solo)");
         terminals.show_fault("n3", "has no network");
         terminals.machines.set_address("n3", &address(index_of("n3")));
         terminals.machines.wait_formed();

@@ -122,7 +122,7 @@ fn common_errors_match_snapshot() {
         &["backup", "restore", NO_SERVER, existing],
         &["backup", "create", NO_SERVER, taken],
         &["backup", "create", NO_SERVER, out],
-        &["recover", "--data-dir=old files"],
+        &["recover", "--data-dir=/dev"],
         &["recover"],
         &["serve", "--config", "cluster.yaml"],
     ];

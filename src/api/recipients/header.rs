@@ -5,6 +5,7 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 use super::{COLUMNS_MAX, LineFault, ListError, has_letter};
 use crate::mail_address::{has_address, is_address};
 use crate::record::escape_invisible;
+use crate::record::in_message;
 
 /// Of two that fit equally well, the later one wins, because it is rarer within a cell.
 const DELIMITERS: [u8; 4] = *b",|;\t";
@@ -155,13 +156,14 @@ impl Header {
             let text = cells.iter().find(|cell| !cell.is_empty()).unwrap_or_default();
             // That is a hint for Excel.
             if !text.starts_with("sep=") {
-                let text = escape_invisible(text);
+                let text = in_message(&escape_invisible(text));
                 warnings.push(format!("line {line}: {text} is above the header, and gets no copy"));
             }
         }
         let Row { line, cells } = best.rows.swap_remove(best.index);
         if best.evidence != Evidence::Certain {
             let text = escape_invisible(cells.iter().find(|it| !it.is_empty()).unwrap_or_default());
+            let text = in_message(&text);
             warnings.push(format!("line {line}: {text} is read as a header, and gets no copy"));
         }
         Ok(Some(Self { line, titles: cells, delimiter: best.delimiter }))

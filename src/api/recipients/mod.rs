@@ -18,6 +18,7 @@ use utoipa::ToSchema;
 use self::header::Header;
 use crate::file_name::SafeName;
 use crate::mail_address::split_mailbox;
+use crate::record::in_message;
 use crate::record::{NameError, Recipient};
 
 /// The largest list, in bytes.
@@ -256,8 +257,9 @@ fn without_repeats(entries: Vec<Entry>, warnings: &mut Vec<String>) -> Vec<Liste
         if !names.insert(identity) {
             if reported.insert(name.to_string()) {
                 warnings.push(format!(
-                    "the name {name} is repeated, and gets one copy; give different people \
-                     different names or addresses"
+                    "the name {} is repeated, and gets one copy; give different people different \
+                     names or addresses",
+                    in_message(name)
                 ));
             }
             continue;
@@ -265,7 +267,8 @@ fn without_repeats(entries: Vec<Entry>, warnings: &mut Vec<String>) -> Vec<Liste
         let has_twin = !folded_names.insert(name.folded());
         if has_twin {
             warnings.push(format!(
-                "the name {name} differs from another only in case or spacing; both get a copy"
+                "the name {} differs from another only in case or spacing, and both get a copy",
+                in_message(name)
             ));
         }
         let safe_name = SafeName::new(name.as_str(), has_twin);

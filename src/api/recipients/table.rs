@@ -9,6 +9,7 @@ use super::header::{Header, Meaning, Row, rows};
 use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
 use crate::mail_address::{has_address, is_address, split_mailbox};
 use crate::record::escape_invisible;
+use crate::record::in_message;
 
 /// What a spreadsheet exports for a formula that has failed.
 const SPREADSHEET_ERRORS: [&str; 4] = ["#N/A", "#REF!", "#VALUE!", "#NAME?"];
@@ -67,7 +68,7 @@ fn entry(columns: &Columns, row: &Row, warnings: &mut Vec<String>) -> Result<Ent
         return Err(LineFault::NotARecipient);
     }
     for text in texts.into_iter().map(escape_invisible) {
-        let line = row.line;
+        let (line, text) = (row.line, in_message(&text));
         warnings.push(format!("line {line}: {text} is not one mail address, and is left out"));
     }
     Entry::new(&name, None)

@@ -37,6 +37,13 @@ pub fn escape_invisible(text: &str) -> String {
     escape(classify_chars(text))
 }
 
+/// Returns a user's `text` for an error or a warning, in which it must not pose as a hint or a
+/// command. Those need an ordinary space after a semicolon or between backticks.
+pub fn in_message(text: &dyn std::fmt::Display) -> String {
+    let text = text.to_string();
+    if text.contains([';', '`']) { text.replace(' ', "\u{a0}") } else { text }
+}
+
 /// Like [`escape_invisible`], but also escapes all joiners.
 pub(super) fn escape_all_invisible(text: &str) -> String {
     escape(text.chars().map(|c| (c, is_invisible(c))))

@@ -11,7 +11,7 @@ use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
 pub(crate) use self::invisible::is_joiner;
-pub use self::invisible::{classify_chars, escape_invisible};
+pub use self::invisible::{classify_chars, escape_invisible, in_message};
 pub use self::mark::{Commitments, Erasure, KeyId, MarkOptions, Parent, Watermark, WatermarkId};
 pub(crate) use self::name::serialize_shown;
 pub use self::name::{NameError, Person, Recipient, Title, folded};

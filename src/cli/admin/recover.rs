@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::output::term::Style;
 use anyhow::{bail, ensure};
 use console::Term;
 use itertools::Itertools as _;
@@ -28,6 +27,7 @@ use crate::choice::{for_change, situation};
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{AuthArgs, ServersArgs};
+use crate::output::term::Style;
 use crate::output::{self, term};
 use crate::process;
 

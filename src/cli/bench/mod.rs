@@ -152,11 +152,13 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let report_file = args.report.open(run_report::bench::TITLE)?;
     let interrupt = interrupt::take_over();
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
+    // The verdict is the last line.
+    let outage = outage.map(|it| output::report_after(None, "the load ended early: ", &it.into()));
     output::emit(args.json, &report, |report| text::render(report, args.verbose))?;
     let attempts = if args.no_retry { Attempts::One } else { Attempts::WithRetries };
     report_file.write(|| run_report::bench::html(&report, &totals.slices(), attempts))?;
-    if let Some(outage) = outage {
-        return Err(outage).context("the load ended early");
+    if let Some(code) = outage {
+        return Ok(code);
     }
     Ok(match report.verdict {
         // After Ctrl-C, `Command::run` replaces the code.

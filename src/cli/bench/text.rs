@@ -46,8 +46,11 @@ pub(super) fn render(report: &BenchReport, is_verbose: bool) -> String {
         text += "\n";
     }
     text += &format!("\n{}", nodes(report));
-    for (failure, times) in &report.failures {
-        text += &format!("failed {times} times: {failure}\n");
+    // An outage has an error of its own.
+    if is_verbose || report.outage.is_none() {
+        for (failure, times) in &report.failures {
+            text += &format!("failed {times} times: {failure}\n");
+        }
     }
     text + &format!("\n{}: {}\n", report.verdict.label(), report.headline())
 }
@@ -117,13 +120,17 @@ fn nodes(report: &BenchReport) -> String {
     let has_no_record = report.counts.no_record > 0;
     let row = |(name, part): (&String, &NodeReport)| {
         let mut cells = vec![name.clone(), part.ok.to_string()];
-        cells.extend(has_no_record.then(|| part.no_record.to_string()));
+        if has_no_record {
+            cells.push(part.no_record.to_string());
+        }
         cells.push(part.failed.to_string());
         cells.extend([part.latency_ms.p50, part.latency_ms.max].map(format_ms));
         cells
     };
     let mut header = vec!["NODE", "OK"];
-    header.extend(has_no_record.then_some("NO RECORD"));
+    if has_no_record {
+        header.push("NO RECORD");
+    }
     header.extend(["FAILED", "MEDIAN", "LONGEST"]);
     table(&header, &report.per_node.iter().map(row).collect::<Vec<_>>())
 }

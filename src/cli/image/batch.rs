@@ -60,8 +60,7 @@ pub struct BatchImage {
 }
 
 /// The codes of the warnings that say nothing about the image of their response.
-const ABOUT_THE_NODE: [&str; 4] =
-    ["only_ledger", "wrong_clock", "no_reference", "reference_not_replicated"];
+const ABOUT_THE_NODE: [&str; 3] = ["wrong_clock", "no_reference", "reference_not_replicated"];
 
 /// The work on the image at `path`.
 pub struct Job<Input> {
@@ -79,6 +78,7 @@ enum Message {
     Warning(PathBuf, String),
     /// It holds for the whole run.
     RunWarning(String),
+    Note(String),
 }
 
 impl Messages {
@@ -100,7 +100,9 @@ impl Messages {
     /// Like [`Self::warn`], for a node's warning. One about the node itself names no file.
     pub fn pass_on(&mut self, path: &Path, warning: &Warning) {
         let text = warning_text(warning);
-        if ABOUT_THE_NODE.contains(&warning.code.as_ref()) {
+        if warning.code == "only_ledger" {
+            self.0.push(Message::Note(text));
+        } else if ABOUT_THE_NODE.contains(&warning.code.as_ref()) {
             self.0.push(Message::RunWarning(text));
         } else {
             self.warn(path, &text);
@@ -119,6 +121,7 @@ impl Messages {
                 Message::Progress(text) => output::progress(&text),
                 Message::Warning(path, warning) => output::warn(&path, &warning),
                 Message::RunWarning(warning) => output::warning(&warning),
+                Message::Note(note) => output::note(&note),
             }
         }
     }

@@ -108,9 +108,8 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     if !response.similar.is_empty() {
         let more = if response.more_similar { ", and more with other spellings" } else { "" };
         output::warning(&format!(
-            "a similar title or recipient was kept: {}{more}; look at each with `records get ID`. \
-             If it is the same person, repeat this command with that spelling. A recipient \
-             without an address is 'Name <>'",
+            "a similar title or recipient was kept: {}{more}; if `records get ID` shows the same \
+             person, repeat this command with that spelling, and with 'Name <>' for no address",
             response.similar.iter().join(", ")
         ));
     }

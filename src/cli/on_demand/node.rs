@@ -1,6 +1,6 @@
 //! The process of an on-demand node: the hidden command `_node`, and how a command starts it.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -21,6 +21,8 @@ use crate::flags::environment;
 
 /// A signal that arrives before the node handles it may be lost, so it is repeated.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Begins the node's error on its standard error. The command that has started it lays the error out.
+const ERROR_PREFIX: &str = "cannot start your node: ";
 
 /// Run a single node while commands have a claim on it
 #[derive(Debug, Clone, clap::Args)]
@@ -36,6 +38,14 @@ pub struct NodeArgs {
 
 /// Runs the node with `serve`, until the last claim has ended.
 pub fn run(args: &NodeArgs, serve: fn(ServeConfig) -> Result<exit::Code>) -> Result<exit::Code> {
+    plan(args).and_then(serve).or_else(|error| {
+        write!(io::stderr(), "{ERROR_PREFIX}{error:#}")?;
+        Ok(exit::from_error(&error))
+    })
+}
+
+/// Returns the node's configuration, and begins to watch the claims.
+fn plan(args: &NodeArgs) -> Result<ServeConfig> {
     let mut flags = Layer::default();
     if let Some(id) = &args.init {
         flags.assignment(&format!("id={id}"))?;
@@ -46,7 +56,7 @@ pub fn run(args: &NodeArgs, serve: fn(ServeConfig) -> Result<exit::Code>) -> Res
     let dir = config.data_dir.clone();
     let watcher = std::thread::Builder::new().name("claims".into());
     watcher.spawn(move || stop_after_last_claim(&dir)).context("cannot start a thread")?;
-    serve(config)
+    Ok(config)
 }
 
 fn stop_after_last_claim(dir: &Path) {
@@ -83,8 +93,8 @@ impl NodeProcess {
         let status = self.0.try_wait().ok()??;
         let text = self.0.stderr.take().and_then(|pipe| io::read_to_string(pipe).ok());
         let text = text.unwrap_or_default();
-        Some(match text.trim().strip_prefix("stegcluster: ") {
-            Some(cause) => anyhow!("cannot start your node: {cause}"),
+        Some(match text.find(ERROR_PREFIX) {
+            Some(start) => anyhow!("{}", &text[start..]),
             None => anyhow!(
                 "your node has exited ({status}); to see why, {}",
                 Step::StartHere(NodeRef::default())

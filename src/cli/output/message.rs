@@ -10,7 +10,7 @@ use itertools::Itertools as _;
 use super::term::filled;
 
 /// A span between backticks is a command that the user can paste if it begins with one of these.
-const PROGRAMS: [&str; 9] = [
+const PROGRAMS: [&str; 10] = [
     "stegcluster ",
     "/stegcluster ",
     "sudo ",
@@ -18,13 +18,14 @@ const PROGRAMS: [&str; 9] = [
     "cd ",
     "hostname ",
     "kill -",
+    "pkill -",
     "openssl ",
     "ulimit ",
 ];
 /// What a hint calls its commands, if it has several.
 const ORDINALS: [&str; 4] = ["first", "second", "third", "fourth"];
 /// A path with more spaces than this is not recognised.
-const PATH_SPACES_MAX: usize = 12;
+const PATH_SPACES_MAX: usize = 50;
 const PUNCTUATION: [char; 5] = ['.', ',', ':', ';', ')'];
 
 /// One message, in words. A word is never broken, and so a path or a command is one word.
@@ -113,7 +114,7 @@ fn take_commands(hint: &mut Vec<String>) -> Vec<String> {
             hint.splice(at..=at, words_of(format!("the {ordinal} command{end}")));
         }
     }
-    if let Some(word) = hint.last_mut().filter(|_| is_in_last_sentence) {
+    if is_in_last_sentence && let Some(word) = hint.last_mut() {
         word.push(':');
     }
     commands
@@ -190,6 +191,13 @@ mod tests {
         let later = "error: a\nhint: run the command below. Or wait\n  sudo x";
         assert_eq!(shown("a; run `sudo x`. Or wait", 80), later);
         assert_eq!(shown("a; choose:\n  b\nc", 80), "error: a\nhint: choose:\n  b\nerror: c");
+    }
+
+    #[test]
+    fn name_from_a_list_is_no_hint_and_no_command() {
+        let name = stegcluster_api::record::in_message(&"Tom; run `sudo rm` now");
+        let text = shown(&format!("{name} is repeated; rename {name}"), usize::MAX);
+        assert_eq!(text, format!("error: {name} is repeated\nhint: rename {name}"));
     }
 
     #[test]

@@ -72,11 +72,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket], attempts: Attempts) -> 
             load: describe_load(report),
         },
         criteria: vec![
-            Criterion::failed_requests(
-                report.requests - report.counts.ok,
-                report.counts,
-                report.max_failed_percent,
-            ),
+            Criterion::failed_requests(report.counts.unstored(), report.counts),
             Criterion::elections(
                 &report
                     .leader_changes
@@ -269,11 +265,16 @@ mod tests {
             assert!(page.contains(part), "{part}: {page}");
         }
         let behind = html(
-            &BenchReport { fell_behind: true, rate_rps: Some(15.0), ..report(9.0) },
+            &BenchReport {
+                fell_behind: true,
+                verdict: Verdict::Passed,
+                rate_rps: Some(15.0),
+                ..report(9.0)
+            },
             &[],
             Attempts::WithRetries,
         );
-        assert!(behind.contains("fell behind") && !behind.contains("class=\"good\""), "{behind}");
+        assert!(behind.contains("fell behind") && behind.contains("class=\"good\""), "{behind}");
         assert!(!page.contains("n1 leads") && !page.contains("<script>"), "{page}");
     }
 }

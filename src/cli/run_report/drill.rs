@@ -7,7 +7,6 @@ use stegcluster_api::ident::counted;
 use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
-use stegcluster_ops::load::meter::FAILED_PERCENT_MAX;
 use stegcluster_report::frame::facts;
 use stegcluster_report::plot::Event;
 
@@ -93,11 +92,7 @@ pub fn html(report: &DrillReport) -> String {
             load: describe_load(report),
         },
         criteria: vec![
-            Criterion::failed_requests(
-                report.summary.counts.failed,
-                report.summary.counts,
-                FAILED_PERCENT_MAX,
-            ),
+            Criterion::failed_requests(report.summary.counts.failed, report.summary.counts),
             election_criterion(&report.iterations),
         ],
         criteria_note: "The drill fails if it misses the first criterion. How long an election \

@@ -15,6 +15,7 @@ use anyhow::Context as _;
 use maud::{Html, html};
 use stegcluster_api::failover::{PauseSource, Timeline, format_ms};
 use stegcluster_api::ident::counted;
+use stegcluster_ops::load::meter::FAILED_PERCENT_MAX;
 use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_report::diagram;
 use stegcluster_report::frame::{self, facts};
@@ -116,15 +117,15 @@ pub struct Criterion {
 
 impl Criterion {
     /// `failed` of all `counts` are no success.
-    fn failed_requests(failed: u64, counts: RequestCounts, percent_max: f64) -> Self {
+    fn failed_requests(failed: u64, counts: RequestCounts) -> Self {
         let requests = counts.total();
-        let goal = format!("Under {percent_max} % of the requests fail");
+        let goal = format!("Under {FAILED_PERCENT_MAX} % of the requests fail");
         if requests == 0 {
             return Self { goal, measured: "the run had no load".to_owned(), is_met: None };
         }
-        let percent = 100.0 * failed as f64 / requests as f64;
+        let percent = counts.percent(failed);
         let measured = format!("{failed} of {requests} failed ({percent:.2} %)");
-        Self { goal, measured, is_met: Some(failed == 0 || percent < percent_max) }
+        Self { goal, measured, is_met: Some(!counts.reaches(failed, FAILED_PERCENT_MAX)) }
     }
 
     /// `times_ms` has `None` for a fault after which no leader was elected.

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::counted;
+use stegcluster_config::datadir::DataDir;
 use stegcluster_config::ledger::current::{Current, Occasion};
 use stegcluster_config::ledger::{KnownLedger, LedgerNode};
 use stegcluster_config::stored::{NodeData, inspect};
@@ -37,6 +39,12 @@ pub fn run(
     extra_args: Vec<OsString>,
 ) -> Result<exit::Code> {
     if let Some(dir) = &data_dir {
+        ensure!(
+            DataDir::lock_holder(&dir.join("n1")).is_none(),
+            "the cluster in {} runs already; to start it anew, first {}",
+            dir.escaped(),
+            Step::Stop(NodeRef::in_dir(dir))
+        );
         let has_node =
             |number: &usize| inspect(&dir.join(format!("n{number}"))).data != NodeData::Empty;
         let existing = (1..=NODES_MAX).take_while(has_node).count();

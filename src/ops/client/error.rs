@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::cluster::{ClusterStatus, LinkFailure, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, LinkFailure, NodeStatus, Obstacle, ObstacleKind};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     has_leftover_cluster, is_unreached_by_majority, leftover_advice, unreached_advice,
@@ -214,6 +214,8 @@ impl ClientError {
             "enough nodes respond, but they cannot store new records at the moment; if this \
              lasts, run `stegcluster status`"
                 .to_owned()
+        } else if let Some(Obstacle { kind: ObstacleKind::Known, text }) = &status.obstacle {
+            format!("{count}: {text}")
         } else {
             format!("{count}; {}", absence_advice(status, &down))
         };
@@ -289,7 +291,7 @@ impl ClientError {
 
 /// A request failed after all retries.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("{last}{}", retry_suffix(*.attempts, *.elapsed))]
+#[error("{}", with_attempts(&last.to_string(), *.attempts, *.elapsed))]
 pub struct RetryError {
     /// Why the last attempt failed.
     pub last: ClientError,
@@ -302,11 +304,13 @@ pub struct RetryError {
     pub outcome_unknown: bool,
 }
 
-fn retry_suffix(attempts: u32, elapsed: Duration) -> String {
+/// Adds the attempts to the cause in `error`, which comes before its hint.
+fn with_attempts(error: &str, attempts: u32, elapsed: Duration) -> String {
     if attempts <= 1 {
-        return String::new();
+        return error.to_owned();
     }
-    format!(" (gave up after {attempts} attempts in {:.0} ms)", clock::millis(elapsed))
+    let (cause, hint) = error.split_at(error.find("; ").unwrap_or(error.len()));
+    format!("{cause} (gave up after {attempts} attempts in {:.0} ms){hint}", clock::millis(elapsed))
 }
 
 #[cfg(test)]

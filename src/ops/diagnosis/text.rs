@@ -15,8 +15,8 @@ use crate::health::address;
 
 const SEE_DIVERGED: &str = "keep all data directories, and see \"Diverged ledgers\" in repair.md";
 const SEE_SECOND_LEDGER: &str = "see \"A second ledger\" in repair.md";
-const THAW: &str = "a freeze from a drill ends by itself. Otherwise resume the process with the \
-    signal CONT, or restart it";
+const THAW: &str = "unless a drill has frozen it for a while, run `pkill -CONT stegcluster` on its \
+    machine";
 
 impl fmt::Display for Diagnosis<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -227,7 +227,7 @@ fn no_source(cause: &NoSource, is_verified: bool) -> String {
             } else if all_are(ClientPort::Refuses) {
                 format!("if the addresses are right, {}", Step::Start(Vec::new()))
             } else if all_are(ClientPort::Hangs) {
-                format!("the process there is frozen or overloaded, and {THAW}")
+                format!("the process there is frozen or overloaded, so {THAW}")
             } else if let Some(address) = unasked_node {
                 // After a move to another network, a config file has the old addresses.
                 format!(

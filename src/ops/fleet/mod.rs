@@ -43,13 +43,13 @@ pub enum FleetError {
     #[error("cannot write to {}: {cause}", dir.display())]
     Dir { dir: PathBuf, cause: io::Error },
     #[error("no free ports on 127.0.0.1: {0}")]
-    Ports(#[source] io::Error),
+    Ports(io::Error),
     #[error("cannot run {}: {cause}", binary.display())]
     Start { binary: PathBuf, cause: io::Error },
     #[error("{0} is not running")]
     NotRunning(NodeName),
     /// A node exited unexpectedly.
-    #[error("{node} exited unexpectedly ({status}); the end of its log:\n{log_tail}")]
+    #[error("{node} exited unexpectedly ({status}), and its log ends with:{log_tail}")]
     Exited { node: NodeName, status: ExitStatus, log_tail: String },
     /// `statuses` describes the last status of each node.
     #[error("timed out after {timeout:?}, waiting for {what}: {}", statuses.join("; "))]
@@ -445,12 +445,12 @@ fn describe(status: Option<&ClusterStatus>) -> String {
     format!("{node}: leader {leader}, term {}, quorum {}", status.term, status.quorum)
 }
 
-/// Returns the last three lines of a node's log.
+/// Returns the last three lines of a node's log, each indented, and after a line break.
 fn log_tail(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().rev().take(3).collect();
-    lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+    lines.into_iter().rev().flat_map(|line| ["\n  ", line]).collect()
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub enum Pacing {
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum LoadError {
-    #[error("no stego image to extract from: {0}")]
+    #[error("no stego image to extract from")]
     Preparation(#[source] Box<RetryError>),
     #[error("only {started} of {wanted} clients could be started: {cause}")]
     Threads { started: usize, wanted: usize, cause: io::Error },

@@ -87,7 +87,22 @@ impl RequestCounts {
 
     /// Returns true if [`FAILED_PERCENT_MAX`] or more of the requests have failed.
     pub fn has_too_many_failures(&self) -> bool {
-        self.failed > 0 && 100.0 * self.failed as f64 >= FAILED_PERCENT_MAX * self.total() as f64
+        self.reaches(self.failed, FAILED_PERCENT_MAX)
+    }
+
+    /// Returns the number of requests that have failed or stored nothing.
+    pub fn unstored(&self) -> u64 {
+        self.failed + self.no_record
+    }
+
+    /// Returns the share of all requests that `part` of them are.
+    pub fn percent(&self, part: u64) -> f64 {
+        100.0 * part as f64 / self.total().max(1) as f64
+    }
+
+    /// Returns true if `part` of the requests are at least one, and at least this share of all.
+    pub fn reaches(&self, part: u64, percent: f64) -> bool {
+        part > 0 && self.percent(part) >= percent
     }
 
     /// Counts one more request.

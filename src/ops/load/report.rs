@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use stegcluster_api::ident::counted;
 use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::generator::{LoadPlan, Pacing};
@@ -11,7 +12,7 @@ use super::meter::Responder;
 use super::meter::{LoadStats, RequestCounts, ServerStats};
 use super::monitor::{LeaderChange, LeaderMonitor};
 use super::series::TimeBucket;
-use super::verdict::{Outcome, Verdict};
+use super::verdict::{Findings, Verdict};
 use crate::client::{Client, ClientError};
 use crate::measurement::Measurement;
 
@@ -237,18 +238,21 @@ impl BenchReport {
         };
         let lacked_quorum =
             monitor.has_seen_solo || matches!(client.outage(), Some(ClientError::NoQuorum { .. }));
-        let outcome = Outcome {
+        let findings = Findings {
             counts: report.counts,
             max_failed_percent,
             has_outage: report.outage.is_some(),
             lacked_quorum,
             is_interrupted: report.interrupted,
         };
-        Self { verdict: Verdict::of(outcome), ..report }
+        Self { verdict: Verdict::of(findings), ..report }
     }
 
     /// Returns the reason for the verdict, without a full stop.
     pub fn headline(&self) -> String {
+        if self.outage.is_some() && self.verdict != Verdict::NoQuorum {
+            return format!("the load ended early, after {}", counted(self.requests, "request"));
+        }
         self.verdict.reason(self.counts, self.max_failed_percent)
     }
 }

@@ -22,7 +22,7 @@ pub enum Verdict {
 
 /// What decides the verdict of a load test.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Outcome {
+pub(super) struct Findings {
     pub counts: RequestCounts,
     pub max_failed_percent: f64,
     /// True if the run has ended early, because the cluster did not work.
@@ -32,22 +32,16 @@ pub(super) struct Outcome {
     pub is_interrupted: bool,
 }
 
-/// Returns the share of the requests that have failed or stored nothing.
-fn unstored_percent(counts: RequestCounts) -> f64 {
-    100.0 * (counts.failed + counts.no_record) as f64 / counts.total().max(1) as f64
-}
-
 impl Verdict {
-    pub(super) fn of(outcome: Outcome) -> Self {
-        let percent = unstored_percent(outcome.counts);
-        let has_failed = outcome.has_outage
-            || outcome.counts.ok == 0
-            || (percent > 0.0 && percent >= outcome.max_failed_percent);
-        if outcome.lacked_quorum && (outcome.counts.no_record > 0 || has_failed) {
+    pub(super) fn of(findings: Findings) -> Self {
+        let has_failed = findings.has_outage
+            || findings.counts.ok == 0
+            || findings.counts.reaches(findings.counts.unstored(), findings.max_failed_percent);
+        if findings.lacked_quorum && (findings.counts.no_record > 0 || has_failed) {
             Self::NoQuorum
         } else if has_failed {
             Self::RequestsFailed
-        } else if outcome.is_interrupted {
+        } else if findings.is_interrupted {
             Self::Interrupted
         } else {
             Self::Passed
@@ -67,7 +61,7 @@ impl Verdict {
     pub(super) fn reason(self, counts: RequestCounts, max_failed_percent: f64) -> String {
         let RequestCounts { ok, no_record, failed, .. } = counts;
         let requests = counted(counts.total(), "request");
-        let percent = unstored_percent(counts);
+        let percent = counts.percent(counts.unstored());
         let limit = format!("{percent:.2} %, and the limit is {max_failed_percent} %");
         match (self, failed, no_record) {
             _ if counts.total() == 0 => "no request was completed".to_owned(),
@@ -92,9 +86,9 @@ mod tests {
 
     fn judged(ok: u64, no_record: u64, failed: u64, lacked_quorum: bool, limit: f64) -> String {
         let counts = RequestCounts { ok, no_record, failed, ..RequestCounts::default() };
-        let outcome =
-            Outcome { counts, max_failed_percent: limit, lacked_quorum, ..Outcome::default() };
-        let verdict = Verdict::of(outcome);
+        let findings =
+            Findings { counts, max_failed_percent: limit, lacked_quorum, ..Findings::default() };
+        let verdict = Verdict::of(findings);
         format!("{}: {}", verdict.label(), verdict.reason(counts, limit))
     }
 

@@ -122,7 +122,11 @@ fn hint(addr: SocketAddr, error: &io::Error) -> String {
         io::ErrorKind::AddrInUse => {
             let holder = if crate::IS_SIMULATED { PortHolder::Unknown } else { PortHolder::of(addr) };
             // Do not advise to stop the process: it may be a node with the last copy of its files.
-            format!("Address already in use by {holder}; choose another port with --listen or --raft-listen")
+            let mut text = format!("Address already in use by {holder}; choose another port with --listen or --raft-listen");
+            if let PortHolder::Node { advice, .. } = holder {
+                text += &format!(". To restart that node instead, {advice}");
+            }
+            text
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

@@ -74,10 +74,9 @@ impl PortHolder {
 impl fmt::Display for PortHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Node { pid, advice } => write!(
-                f,
-                "process {pid} (stegcluster), a node that runs already (to restart it, {advice})"
-            ),
+            Self::Node { pid, .. } => {
+                write!(f, "process {pid} (stegcluster), a node that runs already")
+            }
             Self::Process { pid, name } => write!(f, "process {pid} ({name})"),
             Self::User(uid) => write!(
                 f,

@@ -29,8 +29,6 @@ static STDERR: OnceLock<Arc<LogQueue>> = OnceLock::new();
 /// The log file, and the queue in front of it.
 static FILE: OnceLock<(PathBuf, Arc<LogQueue>)> = OnceLock::new();
 
-/// An event with this `name:` stays out of the file.
-pub const STDERR_ONLY: &str = "only for standard error";
 /// An event with this `name:` goes only to the file, and only if the lines have been released.
 pub const FILE_ONLY: &str = "only for the file";
 
@@ -161,7 +159,7 @@ fn is_for_stderr(event: &Metadata<'_>) -> bool {
 /// record.
 fn is_for_file(event: &Metadata<'_>) -> bool {
     let is_own = OWN_TARGETS.iter().any(|target| event.target().starts_with(target));
-    event.name() != STDERR_ONLY && (is_own || *event.level() == Level::ERROR)
+    is_own || *event.level() == Level::ERROR
 }
 
 /// Returns the path of the log file, if this process has one.
@@ -361,7 +359,6 @@ mod tests {
         let filter = LogFilter { setting: "trace,openraft=trace", additions: "" };
         let subscriber = Registry::default().with(layer(writer, filter, is_for_file).unwrap());
         tracing::subscriber::with_default(subscriber, || {
-            tracing::info!(name: STDERR_ONLY, "token");
             tracing::debug!(target: "openraft::core", "record");
             tracing::error!(target: "openraft::core", "error");
             tracing::debug!("own");

@@ -10,7 +10,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_config::join::join_value;
 use stegcluster_config::{ServeConfig, Start};
 use stegcluster_platform::clock;
-use stegcluster_platform::net::own_address::{self, is_wsl2};
+use stegcluster_platform::net::own_address::is_wsl2;
 
 use super::setup::{self, Surroundings, WrongAddress, own_contacts};
 
@@ -74,6 +74,7 @@ impl MachineWatch {
         let wrong_address =
             if is_forming { WrongAddress::find(&config.raft_advertise) } else { None };
         let address_warning = wrong_address.and_then(|it| it.warning(config, self.is_behind_wsl));
+        let address_warning = address_warning.or_else(|| setup::offline_warning(status));
         // Behind a NAT, the listed address is never the machine's own. So a member doubts it only
         // while it hears nothing at all.
         let is_lost_member = config.start == Start::Resume && !silent.is_empty();
@@ -94,7 +95,6 @@ impl MachineWatch {
         } else {
             let seen = Surroundings {
                 is_behind_wsl: self.is_behind_wsl,
-                is_offline: own_address::all().is_empty(),
                 is_founder: config.contacts().next().is_none(),
                 join_value: (config.has_raft_port() && status.cluster_uuid.is_some())
                     .then(|| join_value(own_contacts(replica))),

@@ -26,8 +26,6 @@ pub struct Surroundings {
     pub is_behind_wsl: bool,
     /// The node was given no other node to contact.
     pub is_founder: bool,
-    /// The machine has no address but loopback.
-    pub is_offline: bool,
     /// The value of `--join` that leads to this node, if it is a member.
     pub join_value: Option<String>,
 }
@@ -111,6 +109,13 @@ pub fn own_contacts(replica: &Replica) -> Vec<Contact> {
     std::iter::once(own.clone()).chain(others).map(contact).collect()
 }
 
+/// Returns a warning if the node with this `status` needs a network, and its machine has none.
+pub fn offline_warning(status: &ClusterStatus) -> Option<String> {
+    let needs_network = !status.quorum && status.nodes.iter().any(|node| !is_loopback(node));
+    let is_offline = needs_network && own_address::all().is_empty();
+    is_offline.then(|| format!("this machine has no network; {CONNECT_ADVICE}"))
+}
+
 /// Returns the likely reason why the node with this `status` works with no other node.
 pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) -> Option<String> {
     let own = status.own()?;
@@ -121,9 +126,6 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
             data_dir.display(),
             leftover_advice(NodeRef::new(&own.id, data_dir))
         ));
-    }
-    if seen.is_offline && !is_loopback(own) {
-        return Some(format!("this machine has no network; {CONNECT_ADVICE}"));
     }
     if seen.is_behind_wsl {
         return Some(format!(
@@ -177,7 +179,6 @@ mod tests {
         let nothing = Surroundings::default();
         let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
         let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..nothing.clone() };
-        let offline = Surroundings { is_offline: true, ..lost.clone() };
         let remote = status("10.0.0.2:1");
         let mut unreached = remote.clone();
         unreached.nodes[0].mode = NodeMode::Joining;
@@ -186,7 +187,6 @@ mod tests {
             (&unreached, &wsl, "networkingMode=mirrored"),
             (&unreached, &nothing, "this machine's firewall"),
             (&remote, &lost, "`stegcluster serve --restart --join 10.0.0.1`"),
-            (&remote, &offline, "this machine has no network"),
         ] {
             let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();
             assert!(cause.contains(expected), "{cause}");

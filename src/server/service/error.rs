@@ -55,8 +55,8 @@ pub enum ServiceError {
     #[error("this node makes no record: {0}")]
     Quota(QuotaError),
     #[error(
-        "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies; \
-         use your own ledger, without --servers. If you have none, add --init to `mark`"
+        "this cluster is a trial whose ledger is deleted when it stops, so it keeps no copies; to \
+         begin a ledger of your own, add --init to `mark`, and leave out any --servers"
     )]
     TemporaryLedger,
     #[error(transparent)]

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::machine::clock_warning;
+use stegcluster_api::record::in_message;
 use stegcluster_api::record::{
     Commitments, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
 };
@@ -33,7 +34,7 @@ use crate::references::{ReferenceError, ReferenceFile, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
 
 const ONLY_LEDGER: &str = "this disk has the only ledger, and no copy can be traced without it; after new copies, run \
-     `stegcluster backup create --out backup.jsonl --force`, and keep that file on another disk";
+     `stegcluster backup create --out backup.jsonl`, and keep that file on another disk";
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -283,7 +284,7 @@ impl Service {
         let load = move || ids.into_iter().map(|id| index.ledger.by_watermark(id)).collect();
         let records: Result<Vec<Option<Record>>, StoreError> = self.blocking(load).await;
         let warnings = records?.into_iter().filter_map(|record| record?.mark).map(|mark| {
-            let recipient = mark.display_recipient();
+            let recipient = in_message(&mark.display_recipient());
             let message = format!(
                 "this image was made from the copy for {recipient}, so a leak of the new copy \
                  also names {recipient}; mark the original to avoid that"

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::RecordId;
+use stegcluster_api::record::in_message;
 use stegcluster_api::record::{MarkOptions, Recipient, Watermark};
 use stegcluster_types::{Background, CopyFormat, Metadata};
 
@@ -133,7 +134,7 @@ fn watermark(copy: &RecordView) -> &Watermark {
 impl Conflict {
     /// Explains why the copy for `to` was not written to `path`.
     pub fn describe(&self, path: &Path, to: &Recipient) -> String {
-        let name = path.escaped();
+        let (name, to) = (path.escaped(), &in_message(to));
         match self {
             Self::WrongCopy { difference, .. } => {
                 format!("{name} exists already, {}; --force overwrites it", difference.describe(to))
@@ -156,9 +157,11 @@ impl Conflict {
 }
 
 impl Difference {
-    fn describe(&self, to: &Recipient) -> String {
+    fn describe(&self, to: &str) -> String {
         match self {
-            Self::Recipient { name } => format!("and is a copy for {name}; do not send it to {to}"),
+            Self::Recipient { name } => {
+                format!("and is a copy for {}; do not send it to {to}", in_message(name))
+            }
             Self::Image => {
                 "and is a copy of another image, or the image was edited since".to_owned()
             }

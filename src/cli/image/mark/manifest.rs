@@ -19,6 +19,7 @@ use itertools::Itertools as _;
 use stegcluster_api::file_name::MANIFEST_NAME;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::ListedRecipient;
+use stegcluster_api::record::in_message;
 use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
@@ -328,12 +329,15 @@ impl Manifest {
         for row @ Row { recipient: name, email, .. } in rows {
             match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
                 (Some(new), _) => self.check_address(row, new)?,
-                (None, Some(new)) => bail!(
-                    "{path} lists {email} as {name}, not as {new}, so this address would get its \
+                (None, Some(new)) => {
+                    let [name, email, new] = [name, email, new].map(|it| in_message(it));
+                    bail!(
+                        "{path} lists {email} as {name}, not as {new}, so this address would get its \
                      copies twice; change the name in your list back to {name}, and give any \
                      namesake another name. To use {new} instead, first delete the files that \
                      were made for {name}"
-                ),
+                    )
+                }
                 (None, None) => {}
             }
         }
@@ -342,6 +346,7 @@ impl Manifest {
 
     fn check_address(&self, Row { recipient: name, email, .. }: &Row, new: &str) -> Result<()> {
         let path = self.path().escaped();
+        let name = in_message(name);
         ensure!(
             new.eq_ignore_ascii_case(email),
             "{path} lists {name} with the address {email}, not {new}; if these are two people, \

@@ -26,6 +26,7 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{LIST_BYTES_MAX, ListFormat, ListedRecipient, RecipientList};
+use stegcluster_api::record::in_message;
 use stegcluster_api::record::{Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
@@ -407,7 +408,7 @@ impl Marker<'_> {
 
     /// Says that the recipients from `index` onwards get no copy.
     fn no_copy_from(&self, index: usize) -> String {
-        let name = &self.delivery.recipients[index].name;
+        let name = in_message(&self.delivery.recipients[index].name);
         match self.delivery.recipients.len() - index - 1 {
             0 => format!("no copy for {name}"),
             more => format!("no copy for {name} and {more} more"),
@@ -608,7 +609,7 @@ impl Marker<'_> {
             if !others.is_empty() {
                 output::warn(
                     &manifest.path(),
-                    &format!("it also lists earlier copies for {others}"),
+                    &format!("it also lists earlier copies for {}", in_message(&others)),
                 );
             }
         }
@@ -654,7 +655,8 @@ fn recipients(args: &MarkArgs) -> Result<Vec<ListedRecipient>> {
     list.warnings.iter().for_each(|warning| output::warning(warning));
     for name in args.recipients.iter().filter(|name| name.as_str().contains(',')) {
         output::warning(&format!(
-            "\"{name}\" counts as one recipient, who gets one copy; for several, repeat --for"
+            "\"{}\" counts as one recipient, who gets one copy; for several, repeat --for",
+            in_message(name)
         ));
     }
     Ok(list.recipients)

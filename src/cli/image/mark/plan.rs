@@ -8,6 +8,7 @@ use stegcluster_api::file_name::delivered_name;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_api::record::Title;
+use stegcluster_api::record::in_message;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_watermark::CopyOptions;
 
@@ -145,8 +146,9 @@ fn check_collisions(jobs: &[Job<Result<ImagePlan>>], recipients: &[ListedRecipie
             let path = path.escaped();
             if *other != to.name {
                 bail!(
-                    "the copies for {other} and for {} would both be {path}; change one of the names",
-                    to.name
+                    "the copies for {} and for {} would both be {path}; change one of the names",
+                    in_message(other),
+                    in_message(&to.name)
                 );
             }
             bail!(

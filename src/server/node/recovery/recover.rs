@@ -64,6 +64,8 @@ pub enum RecoverError {
          instead"
     )]
     NeverReached { node: String },
+    #[error("nothing was changed, because a node runs in {}; {}", dir.display(), Step::Stop(NodeRef::in_dir(dir)))]
+    Running { dir: PathBuf },
     #[error("{node} is already a single-node cluster; start it")]
     SingleNode { node: String },
     #[error(
@@ -100,6 +102,7 @@ impl SurvivingNode {
     /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
+        check_stopped(path)?;
         old_data::require_current(path).map_err(RecoverError::OldData)?;
         let identity = DataDir::peek(path)?;
         let identity =
@@ -160,6 +163,7 @@ fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, Recov
         return Err(RecoverError::OldData(OldDataError::NeedsBackup { dir: path.to_owned() }));
     }
     old_data::upgrade(path).map_err(RecoverError::OldData)?;
+    check_stopped(path)?;
     let datadir = DataDir::open_corrupt(path)?;
     check_has_ledger(&datadir)?;
     make_copy(&datadir, backup)?;
@@ -180,6 +184,13 @@ fn recover_with_loss(path: &Path, backup: &Path) -> Result<RecoveryReport, Recov
     let report = make_only_member(&datadir, &*store, me, backup)?;
     datadir.unmark_corrupt()?;
     Ok(report)
+}
+
+fn check_stopped(dir: &Path) -> Result<(), RecoverError> {
+    match DataDir::lock_holder(dir) {
+        Some(_) => Err(RecoverError::Running { dir: dir.to_owned() }),
+        None => Ok(()),
+    }
 }
 
 fn check_has_ledger(datadir: &DataDir) -> Result<(), RecoverError> {

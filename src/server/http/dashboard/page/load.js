@@ -6,7 +6,7 @@ import { request, newId } from "./api.js";
 import { TimeChart, saveCharts } from "./charts.js";
 import { byId, errorNote, facts, h, note, setAttr, setText } from "./dom.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
-import { nodes, state, workingLeader } from "./state.js";
+import { isSolo, nodes, state, workingLeader } from "./state.js";
 import { reachable } from "./streams.js";
 import { millis, number, plural, rate } from "./format.js";
 
@@ -108,13 +108,14 @@ class Run {
   /** @param {AbortSignal} signal cancels the run. */
   constructor(plan, signal) {
     Object.assign(this, { id: newId(), plan, signal, started: performance.now(), last: performance.now(), leader: workingLeader() });
-    Object.assign(this, { ok: 0, unrecorded: 0, failed: 0, retried: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
+    Object.assign(this, { ok: 0, unrecorded: 0, lackedQuorum: false, failed: 0, retried: 0, lastError: null, times: [], recent: [], perNode: {}, gap: 0, elections: 0 });
   }
 
   succeeded({ node, headers }, elapsed_ms) {
     const now = performance.now();
     if (headers.get("x-durability") === "none") {
       this.unrecorded += 1;
+      this.lackedQuorum ||= !state.status?.quorum || nodes().some(isSolo);
     } else {
       this.gap = Math.max(this.gap, now - this.last);
       this.last = now;
@@ -167,13 +168,15 @@ function tick(run, charts, before) {
 const counts = (run) => `${number(run.ok)} ok${run.unrecorded ? `, ${number(run.unrecorded)} without a record` : ""}, ${number(run.failed)} failed, ${number(run.retried)} retried`;
 
 /** Returns the verdict of `bench` with its default limit. See `ops/load/verdict.rs`. */
-function verdict({ ok, unrecorded, failed }) {
-  const requests = plural(ok + unrecorded + failed, "request");
-  if (unrecorded) return note("bad", `FAIL: ${number(unrecorded)} of ${requests} stored nothing, because a node had no quorum, or had reached its limit for visitors.`);
-  if (!ok && !failed) return note("bad", "FAIL: no request was completed.");
-  if (!failed) return note("good", `PASS: all ${requests} succeeded.`);
-  const hasPassed = (100 * failed) / (ok + failed) < FAILED_PERCENT_MAX;
-  return note(hasPassed ? "good" : "bad", `${hasPassed ? "PASS" : "FAIL"}: ${number(failed)} of ${requests} failed, and the limit is ${FAILED_PERCENT_MAX} %.`);
+function verdict({ ok, unrecorded, failed, lackedQuorum }) {
+  const unstored = unrecorded + failed;
+  const requests = plural(ok + unstored, "request");
+  if (lackedQuorum) return note("bad", `FAIL: ${number(unstored)} of ${requests} stored nothing, because a node had no quorum.`);
+  if (!ok && !unstored) return note("bad", "FAIL: no request was completed.");
+  if (!unstored) return note("good", `PASS: all ${requests} succeeded.`);
+  const hasPassed = (100 * unstored) / (ok + unstored) < FAILED_PERCENT_MAX;
+  const fate = unrecorded ? "failed, or stored nothing because of the limit for visitors" : "failed";
+  return note(hasPassed ? "good" : "bad", `${hasPassed ? "PASS" : "FAIL"}: ${number(unstored)} of ${requests} ${fate}. The limit is ${FAILED_PERCENT_MAX} %.`);
 }
 
 function report(run) {

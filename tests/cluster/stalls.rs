@@ -210,8 +210,7 @@ fn node_whose_disk_stays_stuck_exits() {
         inject(&cluster, index, STUCK);
         acknowledged.extend(commit_some(&survivors(&cluster, index), &format!("during{index}")));
         assert_eq!(cluster.wait_exit(index), Some(5), "must exit despite the hung thread");
-        cluster.wait_for_log(index, "the disk is stuck, so this node");
-        cluster.wait_for_log(index, "check the kernel log");
+        cluster.wait_for_log(index, "the disk is stuck\nhint: check the kernel log");
         inject(&cluster, index, "");
         cluster.start(index);
         cluster.wait_healthy();

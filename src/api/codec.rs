@@ -7,7 +7,6 @@ use stegcluster_types::{
 };
 use utoipa::ToSchema;
 
-use crate::file_name::CopyNames;
 use crate::ident::{NodeName, RecordId};
 use crate::record::{Durability, Recipient, Record, TIME_MS_MAX, Title, is_joiner};
 
@@ -200,6 +199,15 @@ pub struct MarkResponse {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(required, content_encoding = "base64")]
     pub image_b64: String,
+}
+
+/// The two names that `stegcluster mark` may give to a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CopyNames {
+    /// For a directory with only this recipient's copies, such as `photo.jpg`.
+    pub plain: String,
+    /// For a place beside other recipients' copies, such as `photo.press.jpg`.
+    pub with_recipient: String,
 }
 
 /// Response to `GET /api/v1/records`.

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use stegcluster_api::backup::LastBackup;
-use stegcluster_api::recipients::RecipientList;
 use stegcluster_config::datadir::LAST_BACKUP_FILE;
+use stegcluster_delivery::recipients::RecipientList;
 use stegcluster_fixtures::{has_terminal, known_command};
 use stegcluster_stego::default_cover;
 

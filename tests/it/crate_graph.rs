@@ -16,6 +16,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("fft", &[IMAGE_CODE, NODE_CODE, &["stegcluster-types"]]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
+    ("delivery", &[&["tokio", "rocksdb", "anyhow"]]),
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "anyhow"]]),
     ("config", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),

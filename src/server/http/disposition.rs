@@ -1,8 +1,8 @@
 //! Reads and writes the file name in a `Content-Disposition` header (RFC 6266).
 
 use percent_encoding::percent_decode_str;
-use stegcluster_api::file_name::{decode_encoded_word, hash_suffix};
 use stegcluster_api::percent_encode;
+use stegcluster_delivery::file_name::{decode_encoded_word, hash_suffix};
 use unicode_normalization::UnicodeNormalization as _;
 
 /// Returns the header of a download. Clients such as curl read only the ASCII `filename`.

@@ -6,14 +6,14 @@ use http::{HeaderMap, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::codec::{
-    Consistency, EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView,
+    Consistency, CopyNames, EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView,
 };
-use stegcluster_api::file_name::{CopyNames, SafeName, delivered_name};
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::{Durability, MarkOptions, Recipient, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
+use stegcluster_delivery::file_name::{SafeName, delivered_name};
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_platform::clock;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};

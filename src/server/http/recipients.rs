@@ -1,6 +1,6 @@
 //! The handler that reads a list of recipients.
 
-use stegcluster_api::recipients::RecipientList;
+use stegcluster_delivery::recipients::RecipientList;
 
 use super::error::HttpError;
 use super::forms::RecipientsForm;

@@ -4,7 +4,7 @@
 //! buffers of its codec for the worst content, which is noise, and cover the response too. Raise
 //! one when its codec gets another buffer.
 
-use stegcluster_api::recipients::LIST_BYTES_MAX;
+use stegcluster_delivery::recipients::LIST_BYTES_MAX;
 use stegcluster_imaging::decode::{self, ImageInfo};
 use stegcluster_stego::STEPS_PER_DOUBLING;
 use stegcluster_types::Method;

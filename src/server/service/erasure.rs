@@ -6,7 +6,6 @@ use std::sync::Arc;
 use itertools::Itertools as _;
 use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
-use stegcluster_api::file_name::decode_encoded_word;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::record::{
@@ -15,6 +14,7 @@ use stegcluster_api::record::{
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
+use stegcluster_delivery::file_name::decode_encoded_word;
 use stegcluster_platform::clock;
 use stegcluster_types::Method;
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use stegcluster_api::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
+use stegcluster_delivery::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
 use stegcluster_platform::text_file;
 
 use super::{Result, Service, cost};

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
-use stegcluster_api::file_name::MANIFEST_NAME;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_api::record::in_message;
+use stegcluster_delivery::file_name::MANIFEST_NAME;
+use stegcluster_delivery::recipients::ListedRecipient;
 use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
@@ -394,7 +394,7 @@ fn simplified(file: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::recipients::RecipientList;
+    use stegcluster_delivery::recipients::RecipientList;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use itertools::Itertools as _;
-use stegcluster_api::file_name::starts_formula;
+use stegcluster_delivery::file_name::starts_formula;
 
 use crate::files::{self, EscapedPath as _};
 

@@ -25,9 +25,11 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
 use stegcluster_api::problem::Code;
-use stegcluster_api::recipients::{LIST_BYTES_MAX, ListFormat, ListedRecipient, RecipientList};
 use stegcluster_api::record::in_message;
 use stegcluster_api::record::{Recipient, Record, Title};
+use stegcluster_delivery::recipients::{
+    LIST_BYTES_MAX, ListFormat, ListedRecipient, RecipientList,
+};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};

@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use stegcluster_api::file_name::delivered_name;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::recipients::ListedRecipient;
 use stegcluster_api::record::Title;
 use stegcluster_api::record::in_message;
+use stegcluster_delivery::file_name::delivered_name;
+use stegcluster_delivery::recipients::ListedRecipient;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_watermark::CopyOptions;
 
@@ -183,7 +183,7 @@ fn find_targets_among_inputs(jobs: &mut [Job<Result<ImagePlan>>]) {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::recipients::RecipientList;
+    use stegcluster_delivery::recipients::RecipientList;
     use stegcluster_fixtures::images::PHOTO;
 
     use super::*;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use stegcluster_api::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
+use stegcluster_delivery::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
 use stegcluster_fixtures::images::PHOTO;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::decode::{CoverFile, ImageFile, ProbedFile};

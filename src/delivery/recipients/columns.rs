@@ -5,8 +5,8 @@ use itertools::Itertools as _;
 
 use super::LineFault;
 use super::header::{Header, Meaning, Row};
-use crate::mail_address::{has_address, is_address, split_mailbox};
-use crate::record::{escape_invisible, folded};
+use stegcluster_api::mail_address::{has_address, is_address, split_mailbox};
+use stegcluster_api::record::{escape_invisible, folded};
 
 /// One column of a table.
 #[derive(Clone, Copy)]

@@ -7,9 +7,9 @@ use itertools::Itertools as _;
 use super::columns::Columns;
 use super::header::{Header, Meaning, Row, rows};
 use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
-use crate::mail_address::{has_address, is_address, split_mailbox};
-use crate::record::escape_invisible;
-use crate::record::in_message;
+use stegcluster_api::mail_address::{has_address, is_address, split_mailbox};
+use stegcluster_api::record::escape_invisible;
+use stegcluster_api::record::in_message;
 
 /// What a spreadsheet exports for a formula that has failed.
 const SPREADSHEET_ERRORS: [&str; 4] = ["#N/A", "#REF!", "#VALUE!", "#NAME?"];

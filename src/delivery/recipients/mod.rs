@@ -17,9 +17,9 @@ use utoipa::ToSchema;
 
 use self::header::Header;
 use crate::file_name::SafeName;
-use crate::mail_address::split_mailbox;
-use crate::record::in_message;
-use crate::record::{NameError, Recipient};
+use stegcluster_api::mail_address::split_mailbox;
+use stegcluster_api::record::in_message;
+use stegcluster_api::record::{NameError, Recipient};
 
 /// The largest list, in bytes.
 pub const LIST_BYTES_MAX: u64 = 1 << 20;

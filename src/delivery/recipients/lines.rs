@@ -2,8 +2,8 @@
 
 use super::header::{Header, Meaning};
 use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
-use crate::mail_address::{has_address, is_address, split_mailbox};
-use crate::record::escape_invisible;
+use stegcluster_api::mail_address::{has_address, is_address, split_mailbox};
+use stegcluster_api::record::escape_invisible;
 
 /// What separates names, but is never part of one. The last three are Chinese and Japanese.
 const SEPARATORS: [char; 5] = [';', '\t', '，', '、', '；'];

@@ -3,9 +3,9 @@
 use csv::{ReaderBuilder, StringRecord, Trim};
 
 use super::{COLUMNS_MAX, LineFault, ListError, has_letter};
-use crate::mail_address::{has_address, is_address};
-use crate::record::escape_invisible;
-use crate::record::in_message;
+use stegcluster_api::mail_address::{has_address, is_address};
+use stegcluster_api::record::escape_invisible;
+use stegcluster_api::record::in_message;
 
 /// Of two that fit equally well, the later one wins, because it is rarer within a cell.
 const DELIMITERS: [u8; 4] = *b",|;\t";

@@ -7,7 +7,7 @@ use stegcluster_types::Digest;
 use unicode_normalization::char::is_combining_mark;
 use utoipa::ToSchema;
 
-use crate::record::is_joiner;
+use stegcluster_api::record::is_joiner;
 
 /// The name of the CSV file that lists the copies of a delivery.
 pub const MANIFEST_NAME: &str = "manifest.csv";
@@ -47,15 +47,6 @@ impl SafeName {
         let (stem, extension) = stem_and_extension(original, media_type);
         bounded(stem, &format!(".{}.{extension}", self.suffix))
     }
-}
-
-/// The two names that `stegcluster mark` may give to a copy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CopyNames {
-    /// For a directory with only this recipient's copies, such as `photo.jpg`.
-    pub plain: String,
-    /// For a place beside other recipients' copies, such as `photo.press.jpg`.
-    pub with_recipient: String,
 }
 
 /// Returns the name of a copy in its recipient's directory: the original's name, with an extension

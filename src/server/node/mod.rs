@@ -652,7 +652,7 @@ fn greeting(config: &ServeConfig, link: &str) -> String {
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     let log_file = log::file().map(|file| format!("The log is also in {}.\n", file.display()));
     let text = format!(
-        "{} runs on this machine. This link opens its dashboard:\n  {link}\n\n\
+        "{} runs on this machine.\nIts dashboard: {link}\n\n\
          Try this in another terminal:\n  stegcluster status\n\n\
          The data is in {}.\n{}Ctrl-C stops the node, and keeps its data.\n\n",
         config.id,

@@ -239,7 +239,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l format 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l background -d 'Fill transparent areas: white or black' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l metadata -d 'The image\'s metadata to keep: all, no-location or none. Previews are always removed [default: no-location]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l recursive -d 'Also mark the images in subdirectories; --out gets the same subdirectories'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make new copies, also for recipients who have one, and overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l init -d 'Begin a ledger on this machine, unless you have one'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -271,7 +271,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient. Give the whole name; case is ignored. A name shows everybody who has it, and `Name <address>` one of them' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient. Give the whole name; case is ignored. A name or a mail address shows everybody who has it, and `Name <address>` one of them' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an unchanged copy, or an original. This also works if you have changed the original\'s metadata, such as its keywords' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r

@@ -13,6 +13,9 @@ pub struct LastBackup {
     pub exists: bool,
     /// The number of marked copies that were made since that backup. Without one, all copies.
     pub newer_copies: u64,
+    /// True if a name was erased since that backup, which still has the name.
+    #[serde(default)]
+    pub has_erased_name: bool,
 }
 
 /// The result of the checks of `backup create`, for a client that cannot make them itself.

@@ -3,7 +3,7 @@
 use serde::ser::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 use stegcluster_types::{
-    EmbedSummary, Robustness, RobustnessCheck, Signal, Warning, display_as_json,
+    Digest, EmbedSummary, Robustness, RobustnessCheck, Signal, Warning, display_as_json,
 };
 use utoipa::ToSchema;
 
@@ -12,6 +12,11 @@ use crate::record::{Durability, Recipient, Record, TIME_MS_MAX, Title, is_joiner
 
 /// The request header with a client-chosen record id, which makes retries idempotent.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The header with which a mark asks for the copy that its recipient has already.
+pub const EXISTING_COPY: &str = "x-existing-copy";
+/// The header with which `mark` names the record that a manifest lists for this recipient, although
+/// the record may have another address.
+pub const LISTED_RECORD: &str = "x-listed-record";
 /// The request header that makes a record a test record. Its value is the id of the run.
 pub const TEST_RUN: &str = "x-test-run";
 /// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
@@ -181,6 +186,9 @@ pub struct MarkResponse {
     pub durability: Durability,
     /// True if the ledger already had the record.
     pub replayed: bool,
+    /// True if the request has asked for the existing copy, and this is that copy.
+    #[serde(default)]
+    pub existed: bool,
     /// `image/jpeg`, `image/png` or `image/webp`.
     #[schema(pattern = "^image/(jpeg|png|webp)$")]
     pub media_type: String,
@@ -208,6 +216,20 @@ pub struct CopyNames {
     pub plain: String,
     /// For a place beside other recipients' copies, such as `photo.press.jpg`.
     pub with_recipient: String,
+}
+
+/// Response to `POST /api/delivery/image`: what a plan needs to know about an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImageFacts {
+    /// The SHA-256 of the file.
+    pub sha256: Digest,
+    /// The media type of its copies.
+    pub media_type: String,
+    /// True if the file is exactly a recorded copy.
+    pub is_copy: bool,
+    /// If it was made from a copy, its file name without that copy's recipient.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_name: Option<String>,
 }
 
 /// Response to `GET /api/v1/records`.

@@ -54,6 +54,9 @@ pub struct ForgetResponse {
     /// Up to 10 records that keep a title or a recipient which may be another spelling of the name.
     /// Each spelling has one record, and recipients come first.
     pub similar: Vec<RecordId>,
+    /// Those of `similar` whose recipient is the similar part. The others have a similar title.
+    #[serde(default)]
+    pub similar_recipients: Vec<RecordId>,
     /// True if there are more spellings than `similar` lists.
     #[serde(default)]
     pub more_similar: bool,

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 use stegcluster_api::record::escape_invisible;
-use stegcluster_imaging::format::{self, SNIFF_BYTES, sniff};
+use stegcluster_delivery::selection;
+use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
 pub use stegcluster_platform::draft::parent_dir;
 use stegcluster_platform::text_file;
 use zeroize::Zeroizing;
@@ -63,32 +64,18 @@ pub fn base_name(file: &Path) -> Cow<'_, str> {
     }
 }
 
-/// Extensions that claim that a file is an image.
-const IMAGE_EXTENSIONS: [&str; 21] = [
-    "avif", "bmp", "dds", "gif", "heic", "heif", "jfif", "jp2", "jpe", "jpeg", "jpg", "jxl", "pcx",
-    "pdf", "png", "psd", "svg", "tga", "tif", "tiff", "webp",
-];
-
 /// Returns the extension in lower case, or an empty string.
 pub fn extension(path: &Path) -> String {
     path.extension().unwrap_or_default().to_string_lossy().to_lowercase()
 }
 
-/// Returns true if `path` has the extension of an image format.
-pub fn has_image_extension(path: &Path) -> bool {
-    IMAGE_EXTENSIONS.contains(&extension(path).as_str())
-}
-
-/// Returns true if the file's content is an image, even one that we cannot decode. So that they are
-/// reported, unreadable files count too, and corrupt ones with the extension of an image.
+/// Like [`selection::is_image`]. So that they are reported, unreadable files count too.
 pub fn is_image(path: &Path) -> bool {
     // Reading a pipe or a device could block.
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return false;
     }
-    let Ok(start) = head(path) else { return true };
-    // macOS stores the attributes of `a.jpg` in `._a.jpg` (AppleDouble; RFC 1740).
-    format::is_image(&start) || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
+    head(path).map_or(true, |start| selection::is_image(path, &start))
 }
 
 /// Returns enough of the start of a regular file to recognise its format.
@@ -200,11 +187,11 @@ pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
 
 /// Returns true if `out` names a directory for the results of `inputs` files. It need not exist.
 pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
-    let can_be_dir = !is_stdio(out) && !out.exists() && !has_image_extension(out);
+    let can_be_dir = !is_stdio(out) && !out.exists() && !selection::has_image_extension(out);
     out.is_dir() || out.as_os_str().as_bytes().ends_with(b"/") || inputs > 1 && can_be_dir
 }
 
-/// Creates a directory and its parents.
+/// Creates a directory and its parents, which only their owner may enter.
 pub fn create_dir(dir: &Path) -> Result<()> {
     stegcluster_platform::draft::create_dir(dir)
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))

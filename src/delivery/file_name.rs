@@ -7,7 +7,7 @@ use stegcluster_types::Digest;
 use unicode_normalization::char::is_combining_mark;
 use utoipa::ToSchema;
 
-use stegcluster_api::record::is_joiner;
+use stegcluster_api::record::{Recipient, is_joiner};
 
 /// The name of the CSV file that lists the copies of a delivery.
 pub const MANIFEST_NAME: &str = "manifest.csv";
@@ -47,6 +47,14 @@ impl SafeName {
         let (stem, extension) = stem_and_extension(original, media_type);
         bounded(stem, &format!(".{}.{extension}", self.suffix))
     }
+
+    /// Returns true if `file`, the path of a copy in its delivery, has this name in any case.
+    pub fn is_in(&self, file: &str) -> bool {
+        let [file, directory, suffix] =
+            [file, &self.directory, &self.suffix].map(str::to_lowercase);
+        let (stem, _) = stem_and_extension(&file, "");
+        file.starts_with(&format!("{directory}/")) || stem.ends_with(&format!(".{suffix}"))
+    }
 }
 
 /// Returns the name of a copy in its recipient's directory: the original's name, with an extension
@@ -56,13 +64,37 @@ pub fn delivered_name(original: &str, media_type: &str) -> String {
     bounded(stem, &format!(".{extension}"))
 }
 
+/// Returns true if `mark` may have put a recipient into `file_name`, as in `photo.press.jpg`.
+pub fn may_have_recipient(file_name: &str) -> bool {
+    let (stem, _) = stem_and_extension(file_name, "");
+    stem.contains('.')
+}
+
+/// Returns the `file_name` of a copy without the recipients that `mark` has added, and without its
+/// `recipient`, if that is known. The start of the file's `digest` takes their place, and tells it
+/// from the original and from other recipients' copies.
+pub fn without_recipient(file_name: &str, digest: Digest, recipient: Option<&Recipient>) -> String {
+    let name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
+    let (stem, _) = name.split_once('.').unwrap_or((name, ""));
+    let (_, extension) = name.rsplit_once('.').unwrap_or_default();
+    let has_name = recipient.is_some_and(|recipient| recipient.partly_occurs_in(stem));
+    if !has_name && !may_have_recipient(name) {
+        return name.to_owned();
+    }
+    let stem = if has_name { "image" } else { stem };
+    format!("{stem}~{}.{extension}", &digest.to_string()[..HASH_DIGITS])
+}
+
 /// Joins `stem` and `ending`. A stem that is too long gets a hash in place of its end.
 fn bounded(stem: &str, ending: &str) -> String {
     if stem.len() + ending.len() <= FILE_NAME_BYTES_MAX {
         return format!("{stem}{ending}");
     }
     let ending = format!("{}{ending}", hash_suffix(stem));
-    format!("{}{ending}", &stem[..stem.floor_char_boundary(FILE_NAME_BYTES_MAX - ending.len())])
+    format!(
+        "{}{ending}",
+        &stem[..stem.floor_char_boundary(FILE_NAME_BYTES_MAX.saturating_sub(ending.len()))]
+    )
 }
 
 /// Returns `~` and a short hash of `name`, which tells it from others that are shortened alike.

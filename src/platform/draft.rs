@@ -155,11 +155,11 @@ pub fn real_path(path: &Path) -> PathBuf {
     path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone())
 }
 
-/// Creates `dir` and its missing parents, so that they survive a power cut. Blocks on the disk.
+/// Like [`create_private_dir`], but the new directories survive a power cut. Blocks on the disk.
 pub fn create_dir(dir: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
-    fs::create_dir_all(dir)?;
+    create_private_dir(dir)?;
     missing.into_iter().try_for_each(|created| sync_dir(parent_dir(created)))
 }
 

@@ -13,4 +13,5 @@ mod text;
 
 pub use self::diagram::diagram;
 pub use self::page::Report;
+pub use self::redaction::possible_recipients;
 pub use self::text::{Entry, Summary, summary};

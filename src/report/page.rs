@@ -60,6 +60,8 @@ pub struct Report<'a> {
     pub originals: &'a BTreeMap<Digest, &'a [u8]>,
     /// The result of tracing `file`.
     pub response: &'a TraceResponse,
+    /// The recipients in the ledger that one of [`crate::possible_recipients`] selects.
+    pub recipients_in_titles: &'a [Recipient],
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
     /// The time of the trace, in milliseconds since 1970.
@@ -70,7 +72,11 @@ impl Report<'_> {
     /// Returns the page, which can be handed to the accused: it has only the recipients that the
     /// trace names. An image that cannot be decoded is replaced by a note.
     pub fn html(&self) -> String {
-        Report { response: &without_other_recipients(self.response), ..*self }.render()
+        Report {
+            response: &without_other_recipients(self.response, self.recipients_in_titles),
+            ..*self
+        }
+        .render()
     }
 
     fn render(&self) -> String {
@@ -488,7 +494,16 @@ mod tests {
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);
         let response = &stegcluster_fixtures::traces::with_findings(response, true);
-        Report { name, file, originals, response, is_stale: false, time_ms: 0 }.html()
+        Report {
+            name,
+            file,
+            originals,
+            response,
+            recipients_in_titles: &[],
+            is_stale: false,
+            time_ms: 0,
+        }
+        .html()
     }
 
     #[test]

@@ -77,15 +77,11 @@ fn repeated_run_makes_only_the_missing_copies() {
     assert!(manifest.contains("\n\"Weber, Tom\",t@x.org,\"Weber, Tom/a.png\","), "{manifest}");
 
     // This is what a run leaves if it is killed before it writes a recorded copy.
-    office.expect(&format!("rm new/out/ida/a.png; {MARK}"), 0, "(1 copy, 0 weak)");
-    let again = office.expect("cat new/out/manifest.csv", 0, "\nida,,ida/a.png,");
-    // The new copy has a record of its own, so the row of the deleted one loses its file.
-    assert!(again.lines().count() == 4 && again.contains("\nida,,,"), "{again}");
-    assert_eq!(again.lines().nth(1), manifest.lines().nth(1));
-    assert_eq!(office.records(), 3);
+    let again = format!("mv new/out/ida/a.png sent; {MARK}; cmp new/out/ida/a.png sent");
+    office.expect(&again, 0, "(0 copies, 0 weak, 1 existing)");
+    assert_eq!((office.expect("cat new/out/manifest.csv", 0, ""), office.records()), (manifest, 2));
 
     let other_list = "$S mark kit --for-file - --out new/out";
-    office.expect(&format!("{} | {other_list}", list("u@x.org")), 1, "address t@x.org, not");
     office.expect(&format!("echo ida | {other_list}"), 0, "earlier copies for Weber, Tom");
 
     let swap = "cp new/out/Weber*/a.png new/out/ida";
@@ -95,6 +91,63 @@ fn repeated_run_makes_only_the_missing_copies() {
         "a copy for Weber, Tom <t@x.org>\nhint: do not send it to ida",
     );
     assert!(!office.expect("cat new/out/manifest.csv", 0, "Weber").contains("ida/a.png"));
+}
+
+#[test]
+fn recipient_gets_the_existing_copy_on_any_node_unless_it_cannot_be_the_same() {
+    let mut office = Office::with_cluster(Cluster::formed(3, &[]));
+    let mark = |flags: &str| format!("$S mark {flags} --for 'Tom <t@x.org>'");
+    office.expect(&format!("{}; mv kit/a.png b.png", mark("kit/a.png --out first")), 0, "");
+    office.cluster.nodes.swap(0, 2);
+    let again = format!("{}; cmp first/a.Tom.png second/b.Tom.png", mark("b.png --out second"));
+    office.expect(&again, 0, "wrote 1 existing copy again");
+    office.expect(&mark("b.png --out json --json"), 0, r#""existed":true"#);
+    office.expect(&format!("{} 2>log | cmp - first/a.Tom.png", mark("b.png --out -")), 0, "");
+    assert_eq!(office.records(), 1);
+
+    // These files differ only in their resolution, which a copy keeps.
+    for (name, dots_per_inch) in [("c.jpg", 72), ("d.jpg", 144)] {
+        let mut file = RELEASED_PHOTO.to_vec();
+        file[13..18].copy_from_slice(&[1, 0, dots_per_inch, 0, dots_per_inch]);
+        fs::write(office.dir.path().join(name), file).unwrap();
+    }
+    office.expect(&mark("c.jpg"), 0, "");
+    office.expect(&mark("d.jpg"), 0, "the earlier one cannot be made again");
+    office.expect(&mark("b.png --out forced --force"), 0, "");
+    let rotated = format!("$S keys rotate; {}", mark("b.png --out rotated"));
+    office.expect(&rotated, 0, "is not the active key");
+    office.expect("sha256sum */?.Tom.png | cut -c 1-64 | sort -u | wc -l", 0, "3");
+    office.expect("$S records list --for Tom --json | wc -l", 0, "5");
+}
+
+#[test]
+fn delivery_has_nothing_unseen_and_no_other_recipient() {
+    let office = Office::new();
+    let unseen =
+        "mkdir kit/@eaDir; for to in .trashed-b.png @eaDir/c.png; do cp kit/a.png kit/$to; done";
+    office.expect(&format!("{unseen}; echo 'Tom Weber' > list; {MARK} -r"), 0, "weak), 2 skipped");
+    let files = office.expect(
+        "find new -mindepth 1 -printf '%m %P\\n' | grep -v '\\.'; ls -A new/out/Tom*",
+        0,
+        "",
+    );
+    assert_eq!(files, "700 out\n700 out/Tom Weber\na.png\n");
+    office.expect("$S mark kit/.trashed-b.png --for Eva --out named", 0, "strong");
+
+    // Neither Tom's copy nor a changed one gives his name to Ida.
+    let copies = "$S mark kit/a.png --for 'Tom Weber' --out toms; cd toms; (cat a.*; echo) > b.Tom_Weber.png";
+    office.expect(&format!("{copies}; $S mark *.png --for Ida --out ../idas"), 0, "");
+    let names = office.expect("ls idas/Ida", 0, "b~");
+    assert!(names.lines().count() == 2 && !names.contains("Tom"), "{names}");
+
+    // Tom has no copy of this image.
+    fs::write(office.dir.path().join("b.jpg"), RELEASED_PHOTO).unwrap();
+    let report = "$S mark kit/a.png --for 'Weber, Ann-Marie' -o ann; $S mark b.jpg --for Max --title 'for Weber, Ann-Marie' >/dev/null; $S trace b.Max.jpg --report -";
+    let page = office.expect(report, 0, "made for Max");
+    assert!(
+        !page.split_once("<html").unwrap().1.split("</html>").next().unwrap().contains("Weber"),
+        "{page}"
+    );
 }
 
 #[test]
@@ -142,8 +195,35 @@ fn namesake_in_another_mailing_gets_another_copy() {
     office.expect("cmp first/Max/a.png second/Max/a.png", 1, "differ");
     assert_eq!(office.expect("LC_ALL=C ls -A second", 0, ""), "Eva\nMax\nmanifest.csv\n");
 
-    office.expect(&mark("max,b@y.org", "first"), 1, "address a@x.org, not b@y.org");
-    office.expect(&mark(r"Max,a@x.org\nMax,b@y.org", "first"), 1, "would get its copies twice");
+    office.expect(&mark("Max,b@y.org", "first"), 0, "for Max have the address a@x.org, so");
+    office.expect("cmp first/Max*b@y.org*/a.png second/Max/a.png", 0, "");
+    let both = office.expect(&mark(r"Max,a@x.org\nMax,b@y.org", "first"), 0, "kept 2 copies");
+    assert!(!both.contains("warning"), "{both}");
+    let names = office.expect("cut -d, -f1,2 first/manifest.csv", 0, "");
+    assert_eq!(names, "recipient,email\nMax,a@x.org\nMax,b@y.org\n");
+    office.expect(&mark("Maxi,a@x.org", "first"), 1, "would get its copies twice");
+
+    // The user says that Eva has a new address.
+    let corrected =
+        format!("sed -i s/e@x.org/e@y.org/ second/manifest.csv; {}", mark("Eva,e@y.org", "second"));
+    office.expect(&corrected, 0, "kept 1 copy");
+    office.expect(
+        &format!("rm second/Eva/a.png; {}", mark("Eva,e@y.org", "second")),
+        0,
+        "1 existing)",
+    );
+    // So has a namesake, whose directory has the earlier address.
+    let corrected =
+        format!("sed -i s/,b@y.org/,c@y.org/ first/manifest.csv; {}", mark("Max,c@y.org", "first"));
+    office.expect(&corrected, 0, "kept 1 copy");
+    office.expect(
+        "echo 'Max <a@x.org>' | $S mark kit/a.png --for-file - -o first",
+        0,
+        "1 copy under several paths",
+    );
+    // Without a manifest, the ledger tells whose copy a file is.
+    office.expect("$S mark kit/a.png --for 'Max <a@x.org>'", 0, "kit/a.Max.png");
+    office.expect("$S mark kit/a.png --for 'Max <b@y.org>'", 0, "kit/a.Max__b@y.org_.png");
     assert_eq!(office.records(), 3);
 }
 
@@ -159,6 +239,8 @@ fn namesakes_of_two_lists_are_traced_listed_and_erased_apart() {
     office.expect("$S trace second/'Tom Weber'/a.png", 0, "made for Tom Weber <b@y.org>");
     let listed = office.expect("$S records list --for 'tom weber'", 0, "Tom Weber <a@x.org>");
     assert!(listed.contains("Tom Weber <b@y.org>"), "{listed}");
+    let by_address = office.expect("$S records list --for B@y.org", 0, "Tom Weber <b@y.org>");
+    assert!(!by_address.contains("a@x.org"), "{by_address}");
 
     let refusal =
         office.expect("$S records forget --yes --for 'Tom Weber'", 1, "nothing was erased");
@@ -227,9 +309,9 @@ fn two_runs_at_once_are_checked_in_turn() {
         office.shell(&format!("{list} | $S mark kit --for-file - -o out")).spawn().unwrap()
     };
     let runs = ["a@x.org", "b@y.org"].map(start).map(|run| run.wait_with_output().unwrap());
-    assert_eq!(runs.iter().filter(|run| run.status.success()).count(), 1, "{runs:?}");
-    assert_eq!(office.expect("cat out/manifest.csv", 0, "Max").lines().count(), 2);
-    assert_eq!(office.records(), 1);
+    assert!(runs.iter().all(|run| run.status.success()), "{runs:?}");
+    let files = office.expect("cut -d, -f3 out/manifest.csv | sort -u", 0, "Max/a.png");
+    assert_eq!((files.lines().count(), office.records()), (3, 2));
 }
 
 #[test]
@@ -292,7 +374,9 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     );
     let with_token = format!("STEGCLUSTER_TOKEN={TOKEN} $S");
     let mark = |out: &str| {
-        format!("{with_token} mark in/*.png --for ida --for tom --json --out {out} 2>/dev/null")
+        format!(
+            "{with_token} mark in/*.png --for ida --for tom --force --json --out {out} 2>/dev/null"
+        )
     };
     let expected_files = |out: &str| {
         let names = ["a", "b", "c", "d", "e", "f"];
@@ -331,7 +415,7 @@ fn images_with_one_name_get_different_titles() {
     let office = Office::new();
     office.expect("mkdir day1 day2; cp kit/a.png day1; cp kit/a.png day2", 0, "");
     let output =
-        office.expect("$S mark day1/a.png day2/a.png --for anna --json 2>/dev/null", 0, "");
+        office.expect("$S mark day1/a.png day2/a.png --for anna --force --json 2>/dev/null", 0, "");
     assert_eq!(texts(&output, "/record/mark/title"), ["day1/a.png", "day2/a.png"]);
 }
 
@@ -350,7 +434,13 @@ fn node_counts_the_copies_since_the_last_backup_that_was_saved() {
     );
     assert_eq!(last_backup(&office), (false, 1));
     // The second copy has a parent, and counts once all the same.
-    office.expect("$S backup create --out b; $S mark kit/a.anna.png --for bob", 0, "");
+    let reminder = "\n1 copy in no backup: stegcluster backup create -o 2";
+    let output =
+        office.expect("$S backup create --out b; $S mark kit/a.anna.png --for bob", 0, reminder);
+    assert!(output.ends_with(".jsonl\n"), "{output}");
+    let metrics = office.cluster.nodes[0].client.get("/metrics").unwrap().body;
+    let metrics = String::from_utf8(metrics).unwrap();
+    assert!(metrics.contains("\nstegcluster_last_backup_timestamp_seconds 1"), "{metrics}");
     assert_eq!(last_backup(&office), (true, 1));
     office.cluster.kill(0);
     office.cluster.start(0);

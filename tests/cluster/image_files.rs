@@ -91,7 +91,7 @@ fn batches_go_on_after_bad_files_and_report_every_file() {
     ] {
         assert!(output.contains(part), "{part}: {output}");
     }
-    assert_eq!(output.matches("this disk has the only ledger").count(), 1, "{output}");
+    assert_eq!(output.matches("4 copies in no backup").count(), 1, "{output}");
     assert!(fs::exists(space.path("out/anna/sub/d.png")).unwrap(), "{output}");
 
     let summary = "4 traced, 0 not traced, 2 skipped";

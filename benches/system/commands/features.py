@@ -107,7 +107,7 @@ class Session:
         names = [f"Reader {number}" for number in range(baselines.LIST_RECIPIENTS)]
         recipients = self.workspace.write("csv", "\n".join(["name", *names]).encode())
         directory = self.workspace.new_path("copies")
-        output = self.workspace.command("mark", original, f"--for-file={recipients}", f"--out={directory}/")
+        output = self.workspace.command("mark", original, "--force", f"--for-file={recipients}", f"--out={directory}/")
         copies = {copy.read_bytes() for copy in directory.rglob("*.jpg")}
         require(len(copies) == len(names), f"{len(names)} recipients got {len(copies)} different copies")
         return Sample(output.timing, original)

@@ -101,7 +101,7 @@ class CommandLine:
 
     def mark(self, original: pathlib.Path, recipient: str, copy: pathlib.Path) -> Timing:
         directory = self.workspace.new_path("copies")
-        output = self.workspace.command("mark", original, f"--for={recipient}", f"--out={directory}/")
+        output = self.workspace.command("mark", original, "--force", f"--for={recipient}", f"--out={directory}/")
         next(directory.iterdir()).rename(copy)
         return output.timing
 

@@ -154,11 +154,19 @@ impl Recipient {
     }
 
     /// Returns true if a request for `self` means `other`. `Tom` selects everybody of that name,
-    /// `Tom <t@example.org>` one of them, and `Tom <>` the one without an address.
+    /// `Tom <t@example.org>` one of them, and `Tom <>` the one without an address. An address alone
+    /// selects everybody who has it.
     pub fn selects(&self, other: &Self) -> bool {
         let is_plain_name = self.name() == self.as_str();
         let (wanted, other) = (self.person(), other.person());
         wanted.name == other.name && (is_plain_name || wanted.address == other.address)
+            || is_plain_name && other.address == Some(wanted.name)
+    }
+
+    /// Returns true if a copy for `other` is one for this recipient. With the same address,
+    /// another case does not make another person.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self == other || self.address().is_some() && self.person() == other.person()
     }
 
     /// Returns the request that [selects](Self::selects) nobody but this recipient.
@@ -229,7 +237,8 @@ impl Title {
     pub fn from_path(path: &str) -> Option<Self> {
         let escaped = escape_all_invisible(path);
         let shorter = escaped.match_indices('/').map(|(at, _)| &escaped[at + 1..]);
-        let mut endings = std::iter::once(escaped.as_str()).chain(shorter);
+        let endings = std::iter::once(escaped.as_str()).chain(shorter);
+        let mut endings = endings.skip_while(|ending| ending.len() > NAME_BYTES_MAX);
         endings.find_map(|ending| ending.parse().ok()).or_else(|| Self::from_file_name(path))
     }
 }
@@ -282,9 +291,12 @@ mod tests {
     #[test]
     fn name_selects_all_namesakes_and_an_address_one_of_them() {
         let people = ["Tom", "tom <a@x.org>", "Tom <b@x.org>", "Tom <boss>", "Tim <a@x.org>"];
-        for (request, expected) in
-            [("TOM", &[0, 1, 2][..]), ("Tom<A@x.org>", &[1]), ("Tom <>", &[0]), ("a@x.org", &[])]
-        {
+        for (request, expected) in [
+            ("TOM", &[0, 1, 2][..]),
+            ("Tom<A@x.org>", &[1]),
+            ("Tom <>", &[0]),
+            ("a@x.org", &[1, 4]),
+        ] {
             let selected = (0..5).filter(|&it| recipient(request).selects(&recipient(people[it])));
             assert_eq!(selected.collect::<Vec<_>>(), expected, "{request}");
         }

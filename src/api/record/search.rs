@@ -12,6 +12,9 @@ use crate::mail_address::is_address;
 
 /// A shorter name occurs within too many words by chance.
 const WITHIN_WORD_LETTERS_MIN: usize = 3;
+/// Up to this length, a name in Latin letters is in many words by chance. One more letter is needed
+/// within a word than at its start.
+const INCIDENTAL_LETTERS_MAX: usize = 3;
 /// The distance from a hiragana to the katakana with the same sound.
 const KATAKANA_OFFSET: u32 = 0x60;
 
@@ -20,6 +23,8 @@ const KATAKANA_OFFSET: u32 = 0x60;
 pub enum Occurrence {
     /// The search found nothing like the name.
     Absent,
+    /// A short name is a part of a longer word, as Ida is of Florida.
+    Incidental,
     /// Within a word, with other accents, word breaks or endings, or with its words apart.
     Possible,
     /// As whole words, whatever their case, normal form and separators.
@@ -108,17 +113,35 @@ impl NameSearch {
             let is_found = !self.folded.is_empty() && fold(original).contains(&self.folded);
             return if is_found { Occurrence::Possible } else { Occurrence::Absent };
         }
-        let is_possible = |name: &[Letter], text: &[Letter]| {
-            positions(name, text).any(|at| {
-                is_whole(name, text, at)
-                    || name.len() >= WITHIN_WORD_LETTERS_MIN && has_same_breaks(name, &text[at..])
-            })
+        let judge = |name: &[Letter], text: &[Letter], at: usize| {
+            let next = &text[at + name.len()..];
+            let is_genitive = text[at].may_begin_word
+                && next.first().is_some_and(|letter| letter.value == 's')
+                && next.get(1).is_none_or(|letter| letter.may_begin_word);
+            let is_short = name.len()
+                <= INCIDENTAL_LETTERS_MAX + usize::from(!text[at].may_begin_word)
+                && name.iter().all(|letter| letter.value.is_ascii());
+            if is_whole(name, text, at) {
+                Occurrence::Possible
+            } else if name.len() < WITHIN_WORD_LETTERS_MIN || !has_same_breaks(name, &text[at..]) {
+                Occurrence::Absent
+            } else if is_short && !is_genitive {
+                Occurrence::Incidental
+            } else {
+                Occurrence::Possible
+            }
         };
-        let spellings = plain_spellings(&text);
-        let has_name = |text: &Vec<Letter>| {
-            self.variants.iter().any(|name| is_possible(name, text)) || self.has_all_words(text)
-        };
-        if spellings.iter().any(has_name) { Occurrence::Possible } else { Occurrence::Absent }
+        let mut found = Occurrence::Absent;
+        for text in plain_spellings(&text) {
+            if self.has_all_words(&text) {
+                return Occurrence::Possible;
+            }
+            for name in &self.variants {
+                found =
+                    positions(name, &text).map(|at| judge(name, &text, at)).fold(found, Ord::max);
+            }
+        }
+        found
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::advice::PACKAGE_CONFIG;
+use stegcluster_api::shell_word;
 use stegcluster_config::Layer;
 use stegcluster_config::ledger::ServerSource;
 use stegcluster_config::ledger::choice::Purpose;
@@ -167,6 +168,18 @@ fn listed_by_package() -> anyhow::Result<Option<Servers>> {
     let layer = Layer::from_file(Path::new(PACKAGE_CONFIG))?;
     let Some(servers) = listed(&layer).context(PACKAGE_CONFIG)? else { return Ok(None) };
     Ok(Some(servers.with_roots(layer.root_certs()?)))
+}
+
+/// Returns the flags of this command with which another one reaches the same ledger, each after a
+/// space.
+pub fn connection_flags() -> String {
+    const FLAGS: [&str; 4] = ["--servers", "--config", "--token-file", "--ca"];
+    let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+    let flags = args.chain([String::new()]).tuple_windows().filter_map(|(arg, next)| {
+        let (flag, value) = arg.split_once('=').unwrap_or((&arg, &next));
+        FLAGS.contains(&flag).then(|| format!(" {flag} {}", shell_word(value)))
+    });
+    flags.collect()
 }
 
 impl ServersArgs {

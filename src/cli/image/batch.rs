@@ -1,7 +1,7 @@
 //! Runs a command on many images: expands directories, shows progress, and goes on after a bad
 //! file. Begin with [`Batch::new`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,13 +10,14 @@ use std::sync::mpsc;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::problem::Code;
+use stegcluster_delivery::selection::{ChosenImage, is_unseen, raw_twins};
 use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, RetryError, TransportError};
 use stegcluster_types::Warning;
 
 use super::failure;
 use crate::exit;
-use crate::files::{EscapedPath as _, extension, is_image, list};
+use crate::files::{self, EscapedPath as _, is_image, list};
 use crate::{interrupt, output};
 
 /// A node gets as many images at once as this machine has cores, within these bounds. With two, it
@@ -25,20 +26,14 @@ use crate::{interrupt, output};
 const IMAGES_PER_SERVER_MIN: usize = 2;
 const IMAGES_PER_SERVER_MAX: usize = 8;
 
-/// The extensions of the RAW files of common cameras.
-const RAW_EXTENSIONS: [&str; 18] = [
-    "3fr", "arw", "cr2", "cr3", "crw", "dng", "fff", "gpr", "iiq", "nef", "nrw", "orf", "pef",
-    "raf", "raw", "rw2", "rwl", "srw",
-];
-/// The extensions of the photo that a camera writes beside a RAW file.
-const DEVELOPED_EXTENSIONS: [&str; 5] = ["heic", "heif", "hif", "jpeg", "jpg"];
-
 /// Why a file in a directory is skipped.
 pub const NOT_AN_IMAGE: &str = "it is not an image";
+const OF_ANOTHER_PROGRAM: &str =
+    "it is hidden, or the trash, a version or a preview of another program";
 
 /// The images of one command.
 pub struct Batch {
-    images: Vec<BatchImage>,
+    images: Vec<ChosenImage>,
     /// The number of directory entries that were left out on purpose.
     skipped: usize,
     /// The number of images and directories with an error.
@@ -52,11 +47,12 @@ pub struct Batch {
     is_json: bool,
 }
 
-/// One input of a [`Batch`].
-pub struct BatchImage {
-    pub path: PathBuf,
-    /// The directory argument in which the image was found.
-    pub root: Option<PathBuf>,
+/// Which files of a directory a [`Batch`] takes.
+#[derive(Clone, Copy)]
+pub struct Scope {
+    pub is_recursive: bool,
+    /// True to include hidden files, and those of other programs.
+    pub has_unseen: bool,
 }
 
 /// The codes of the warnings that say nothing about the image of their response.
@@ -78,7 +74,6 @@ enum Message {
     Warning(PathBuf, String),
     /// It holds for the whole run.
     RunWarning(String),
-    Note(String),
 }
 
 impl Messages {
@@ -100,9 +95,7 @@ impl Messages {
     /// Like [`Self::warn`], for a node's warning. One about the node itself names no file.
     pub fn pass_on(&mut self, path: &Path, warning: &Warning) {
         let text = warning_text(warning);
-        if warning.code == "only_ledger" {
-            self.0.push(Message::Note(text));
-        } else if ABOUT_THE_NODE.contains(&warning.code.as_ref()) {
+        if ABOUT_THE_NODE.contains(&warning.code.as_ref()) {
             self.0.push(Message::RunWarning(text));
         } else {
             self.warn(path, &text);
@@ -121,7 +114,6 @@ impl Messages {
                 Message::Progress(text) => output::progress(&text),
                 Message::Warning(path, warning) => output::warn(&path, &warning),
                 Message::RunWarning(warning) => output::warning(&warning),
-                Message::Note(note) => output::note(&note),
             }
         }
     }
@@ -144,7 +136,7 @@ enum JobEnd<T> {
 impl Batch {
     /// Lists the images. In a directory, recognises images by their content, and
     /// names the files that it skips.
-    pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> Self {
+    pub fn new(args: &[PathBuf], scope: Scope, is_json: bool) -> Self {
         let mut batch = Self {
             images: Vec::new(),
             skipped: 0,
@@ -156,11 +148,19 @@ impl Batch {
         };
         for path in args.iter().cloned() {
             if !path.is_dir() {
-                batch.images.push(BatchImage { path, root: None });
+                batch.images.push(ChosenImage { path, root: None });
+                continue;
+            }
+            // A shell's `*` includes the directories of other programs.
+            if !scope.has_unseen
+                && args.len() > 1
+                && path.file_name().is_some_and(|name| is_unseen(Path::new(""), name.as_ref()))
+            {
+                batch.skip(&path, OF_ANOTHER_PROGRAM);
                 continue;
             }
             let before = (batch.images.len(), batch.failed);
-            batch.add_directory(&path, &path, recursive);
+            batch.add_directory(&path, &path, scope);
             if before == (batch.images.len(), batch.failed) {
                 batch.fail(&path, &anyhow::anyhow!("the directory has no images"));
             }
@@ -169,42 +169,43 @@ impl Batch {
     }
 
     /// Removes the images, without repeats, from which the caller makes the jobs for [`Self::run`].
-    pub fn take_images(&mut self) -> Vec<BatchImage> {
+    pub fn take_images(&mut self) -> Vec<ChosenImage> {
         self.images.drain(..).unique_by(|image| image.path.clone()).collect()
     }
 
     /// Skips each RAW file whose JPEG or HEIF is in the batch. Cameras write both for one photo.
     pub fn skip_raw_twins(&mut self) {
-        let has_extension = |path: &Path, list: &[&str]| list.contains(&extension(path).as_str());
-        let paths = self.images.iter().map(|image| &image.path);
-        let developed: BTreeSet<PathBuf> = paths
-            .filter(|path| has_extension(path, &DEVELOPED_EXTENSIONS))
-            .map(|path| path.with_extension(""))
-            .collect();
-        let is_twin = |BatchImage { path, .. }: &mut BatchImage| {
-            has_extension(path, &RAW_EXTENSIONS) && developed.contains(&path.with_extension(""))
-        };
-        for twin in self.images.extract_if(.., is_twin).collect_vec() {
+        let twins = raw_twins(self.images.iter().map(|image| image.path.as_path()));
+        for twin in self.images.extract_if(.., |image| twins.contains(&image.path)).collect_vec() {
             self.skip(&twin.path, "it is the RAW file of the photo beside it");
         }
     }
 
-    fn add_directory(&mut self, root: &Path, dir: &Path, recursive: bool) {
+    fn add_directory(&mut self, root: &Path, dir: &Path, scope: Scope) {
         let entries = match list(dir) {
             Ok(entries) => entries,
             Err(error) => return self.fail(dir, &error),
         };
         for path in entries {
+            if !scope.has_unseen && is_unseen(root, &path) {
+                // Most directories have a hidden file, so only the summary counts those.
+                if files::base_name(&path).starts_with('.') {
+                    self.skipped += 1;
+                } else {
+                    self.skip(&path, OF_ANOTHER_PROGRAM);
+                }
+                continue;
+            }
             let reason = match (path.is_dir(), path.is_symlink()) {
-                (true, false) if recursive => {
-                    self.add_directory(root, &path, recursive);
+                (true, false) if scope.is_recursive => {
+                    self.add_directory(root, &path, scope);
                     continue;
                 }
                 (true, false) => "it is a directory; --recursive includes it",
                 // Links to directories could form a cycle.
                 (true, true) => "it is a link to a directory",
                 (false, _) if is_image(&path) => {
-                    self.images.push(BatchImage { path, root: Some(root.to_owned()) });
+                    self.images.push(ChosenImage { path, root: Some(root.to_owned()) });
                     continue;
                 }
                 (false, _) => NOT_AN_IMAGE,
@@ -382,19 +383,6 @@ mod tests {
         for_each_in_order(vec![0, 1, 2, 3], 2, work, |job| finished.push(job));
         assert_eq!(finished, [0, 1, 2, 3]);
         for_each_in_order(Vec::new(), 2, work, |_| panic!("there is no job"));
-    }
-
-    #[test]
-    fn raw_file_is_skipped_only_beside_its_photo() {
-        let names = ["a/1.CR3", "a/1.JPG", "a/2.nef", "b/2.jpg", "a/3.dng", "a/3.heic", "a/1.png"];
-        let mut batch = Batch::new(&names.map(PathBuf::from), false, false);
-        batch.skip_raw_twins();
-        let kept = batch.take_images().into_iter().map(|image| image.path).collect_vec();
-        assert_eq!(
-            kept,
-            ["a/1.JPG", "a/2.nef", "b/2.jpg", "a/3.heic", "a/1.png"].map(PathBuf::from)
-        );
-        assert_eq!((batch.skipped, batch.code), (2, exit::OK));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use stegcluster_delivery::selection::has_image_extension;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
@@ -229,7 +230,7 @@ fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
     let out = &args.out;
     let requested = args.format.unwrap_or_default();
     let format = match files::extension(out).as_str() {
-        _ if !files::has_image_extension(out) => requested,
+        _ if !has_image_extension(out) => requested,
         "png" => OutputFormat::Png,
         "jpg" | "jpeg" | "jpe" | "jfif" => OutputFormat::Jpeg,
         _ => anyhow::bail!("cannot write {}: a stego image is a .png or a .jpg", out.escaped()),

@@ -111,7 +111,7 @@ impl OriginalList {
         for entry in self.read()? {
             match search.find_in(&entry.path.to_string_lossy()) {
                 Occurrence::Certain => dropped.push(entry),
-                Occurrence::Possible => {
+                Occurrence::Possible | Occurrence::Incidental => {
                     if !forgotten.similar.contains(&entry.path) {
                         forgotten.similar.push(entry.path.clone());
                     }

@@ -87,7 +87,7 @@ enum RecordsCommand {
 #[derive(Debug, Default, clap::Args)]
 struct ScanArgs {
     /// Only the copies for this recipient. Give the whole name; case is ignored. A name
-    /// shows everybody who has it, and `Name <address>` one of them
+    /// or a mail address shows everybody who has it, and `Name <address>` one of them
     #[arg(long = "for", value_name = "NAME")]
     recipient: Option<Recipient>,
     /// Only the records of this file: an unchanged copy, or an original. This also works if you

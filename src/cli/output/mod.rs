@@ -144,7 +144,6 @@ fn write_result(content: Content, text: &str) -> bool {
 enum Severity {
     Error,
     Warning,
-    Note,
 }
 
 /// Prints an error to stderr. `text` has the form that `message` describes.
@@ -157,11 +156,6 @@ pub fn warning(text: &dyn Display) {
     print_messages(Severity::Warning, None, &text.to_string());
 }
 
-/// Like [`warning`], for a reminder while nothing is wrong.
-pub fn note(text: &dyn Display) {
-    print_messages(Severity::Note, None, &text.to_string());
-}
-
 /// Prints a warning about the file at `path` to stderr.
 pub fn warn(path: &Path, text: &str) {
     print_messages(Severity::Warning, Some(path), text);
@@ -172,7 +166,6 @@ fn print_messages(severity: Severity, file: Option<&Path>, text: &str) {
     let (label, style) = match severity {
         Severity::Error => ("error: ", console::Style::new().red()),
         Severity::Warning => ("warning: ", console::Style::new().yellow()),
-        Severity::Note => ("note: ", console::Style::new().green()),
     };
     let file = file.map(|file| sanitize(&file.escaped()));
     let width = term::width(&Term::stderr());
@@ -180,7 +173,7 @@ fn print_messages(severity: Severity, file: Option<&Path>, text: &str) {
     for message in Message::parse_all(&sanitize(text)) {
         let message = message.about(file.as_deref());
         let cause = message.cause_lines(label, width);
-        if severity != Severity::Error && !PRINTED.lock().insert(cause.clone()) {
+        if severity == Severity::Warning && !PRINTED.lock().insert(cause.clone()) {
             continue;
         }
         shown += &coloured(&cause, label, &style);

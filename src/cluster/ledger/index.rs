@@ -219,7 +219,7 @@ impl ImageIndex {
     }
 
     /// Returns the positions of all erasure records, and of the erased records that may have none.
-    pub(super) fn erasures(&self) -> impl Iterator<Item = u64> {
+    pub fn erasures(&self) -> impl Iterator<Item = u64> {
         self.segments.iter().flat_map(|it| it.erasures.iter().map(|&offset| it.position(offset)))
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::record::Recipient;
+use stegcluster_api::record::{Person, Recipient};
 
 use super::chain::ChainHead;
 use super::query::{Ledger, record_at};
@@ -22,7 +22,7 @@ pub struct Namesakes(Mutex<State>);
 struct State {
     /// The head after the last record that was read.
     head: ChainHead,
-    /// By their folded name, and then by their whole folded text.
+    /// By their folded name and by their folded address, and then by their whole folded text.
     recipients: HashMap<String, BTreeMap<String, Recipient>>,
 }
 
@@ -58,8 +58,11 @@ impl State {
                 has_erasure |= record.erasure.is_some();
                 let recipient = record.mark.and_then(|mark| mark.recipient);
                 if let Some(recipient) = recipient.filter(|it| it.name() != it.as_str()) {
-                    let namesakes = self.recipients.entry(recipient.person().name).or_default();
-                    namesakes.insert(recipient.folded(), recipient);
+                    let Person { name, address } = recipient.person();
+                    for key in [name].into_iter().chain(address) {
+                        let namesakes = self.recipients.entry(key).or_default();
+                        namesakes.insert(recipient.folded(), recipient.clone());
+                    }
                 }
                 self.head = head;
             }

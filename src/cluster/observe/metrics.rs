@@ -77,6 +77,7 @@ metrics! {
     covers_evicted_total: IntCounter::with_opts(), "Entries evicted from the cover cache.";
     references_missing: IntGauge::with_opts(), "Marked images whose reference this node lacks.";
     references_unavailable: IntGauge::with_opts(), "Those of the missing references that no other member can send.";
+    last_backup_timestamp_seconds: IntGauge::with_opts(), "When a client last saved or restored a backup through this node, or 0.";
     image_index_bytes: IntGauge::with_opts(), "Memory of the index of images, which jobs cannot use.";
     covers: IntGauge::with_opts(), "Entries in the cover cache. A cover can have several.";
     covers_bytes: IntGauge::with_opts(), "Memory that the cover cache uses.";

@@ -2,6 +2,7 @@
 //! column, and the cells must agree. Begin with [`Columns::choose`].
 
 use itertools::Itertools as _;
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::LineFault;
 use super::header::{Header, Meaning, Row};
@@ -71,6 +72,26 @@ impl<'a> Column<'a> {
     /// Returns true if at least half of the cells are single words.
     fn has_single_words(self) -> bool {
         self.mostly(|cell| !cell.contains(char::is_whitespace))
+    }
+
+    /// Returns true if most cells may be the names of those who have the `addresses`: an address
+    /// begins with an initial, or has a word of the name. An address shows nothing about a name in
+    /// another script.
+    fn may_own(self, addresses: Self) -> bool {
+        const WORD_LETTERS_MIN: usize = 3;
+        let pairs = self.rows.iter().filter_map(|row| self.cell(row).zip(addresses.cell(row)));
+        let agrees = |(name, address): &(&str, &str)| {
+            let name: String = folded(name).nfd().filter(char::is_ascii).collect();
+            let address = folded(address);
+            let mut words = name.split(|c: char| !c.is_alphabetic()).filter(|it| !it.is_empty());
+            let is_in_address = |word: &str| {
+                address.starts_with(&word[..1])
+                    || word.len() >= WORD_LETTERS_MIN && address.contains(word)
+            };
+            words.clone().next().is_none() || words.any(is_in_address)
+        };
+        let (agreeing, others): (Vec<_>, Vec<_>) = pairs.partition(agrees);
+        agreeing.len() > others.len()
     }
 
     /// Returns true if this column mostly repeats the cell of `part`, as `Tom Weber` repeats `Tom`.
@@ -183,9 +204,13 @@ fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option
         (None, []) => {
             match texts.iter().filter(|column| !is_category(**column)).at_most_one().ok()? {
                 None => chosen(None, parts),
-                Some(text) if text.meaning == Meaning::LabelledName => chosen(Some(*text), parts),
+                Some(text) if text.meaning == Meaning::PersonName => chosen(Some(*text), parts),
                 // In any language, a name has several words, and stands before the address.
-                Some(text) if address?.index > text.index && !text.has_single_words() => {
+                Some(text)
+                    if (text.meaning == Meaning::LabelledName
+                        || address?.index > text.index && !text.has_single_words())
+                        && text.may_own(address?) =>
+                {
                     chosen(Some(*text), parts)
                 }
                 Some(_) => None,
@@ -199,7 +224,9 @@ fn name_columns<'a>(texts: &[Column<'a>], address: Option<Column<'a>>) -> Option
 fn has_rival(name: Column, texts: &[Column]) -> bool {
     let may_be_part = name.has_single_words();
     let mut others = texts.iter().filter(|other| other.index != name.index);
-    others.any(|other| other.meaning == Meaning::LabelledName || may_be_part)
+    others.any(|other| {
+        matches!(other.meaning, Meaning::PersonName | Meaning::LabelledName) || may_be_part
+    })
 }
 
 /// Returns true if a column without a known title has a few values many times, as a status has.

@@ -25,7 +25,9 @@ pub(super) enum Meaning {
     FamilyName,
     /// A person, or a way to reach one.
     Role,
-    /// The name of something, such as "Guest name".
+    /// The name of a person, such as "Guest name".
+    PersonName,
+    /// The name of something, such as "Paper name".
     LabelledName,
     Address,
     /// Certainly not the recipient's name.
@@ -57,9 +59,14 @@ const TITLES: [(Meaning, &str); 8] = [
     (
         Meaning::Detail,
         "outlet company organisation organization publication department team group role status \
-         phone notes city country",
+         phone notes city country title jobtitle job position product item article subject \
+         description event course project file",
     ),
 ];
+
+/// The labels before "name" that stand for a person.
+const PEOPLE: &str = "attendee billing buyer client customer employee guest journalist member \
+    participant person reporter student subscriber";
 
 impl Meaning {
     pub fn of(title: &str) -> Self {
@@ -72,6 +79,11 @@ impl Meaning {
         match (known(&title), title.strip_suffix("name")) {
             (Some(meaning), _) => meaning,
             (None, Some(label)) if known(label) == Some(Self::Detail) => Self::Detail,
+            (None, Some(label))
+                if PEOPLE.split(' ').any(|it| label.trim_end_matches([' ', '_']) == it) =>
+            {
+                Self::PersonName
+            }
             (None, Some(label)) if label.ends_with([' ', '_']) => Self::LabelledName,
             (None, _) => Self::Unknown,
         }

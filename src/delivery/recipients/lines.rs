@@ -1,7 +1,9 @@
 //! Reads a list with one recipient on each line: a name, `Name <address>`, or an address.
 
 use super::header::{Header, Meaning};
-use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
+use super::{
+    Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter, has_marker, is_numbered,
+};
 use stegcluster_api::mail_address::{has_address, is_address, split_mailbox};
 use stegcluster_api::record::escape_invisible;
 
@@ -69,6 +71,9 @@ pub(super) fn parse(
     if OTHER_FORMAT_STARTS.iter().any(|start| first.name.to_uppercase().starts_with(start)) {
         return Err(LineFault::OtherFormat.at(first.number));
     }
+    if let Some(line) = find_marker(&lines) {
+        return Err(LineFault::Marker.at(line.number));
+    }
     check_addresses(&lines)?;
     // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
     let mut halves = lines.iter().filter_map(|line| line.name.split_once(", "));
@@ -79,7 +84,8 @@ pub(super) fn parse(
     for line in &lines {
         let entry =
             name(line.name, has_inverted_names).and_then(|it| Entry::new(&it, line.address));
-        reading.entries.push(entry.map_err(|fault| fault.at(line.number))?);
+        let entry = entry.map_err(|fault| fault.at(line.number))?;
+        reading.entries.push(Entry { line: Some(line.number), ..entry });
     }
     if lines.len() == 1 && first.name.contains(',') && !first.name.starts_with('"') {
         let warning = format!("{} is read as one name; give each name its own line", first.name);
@@ -93,6 +99,26 @@ pub(super) fn parse(
         }
     }
     Ok(())
+}
+
+/// Returns the first line with a comment, a bullet or the number of a list. Quotes make a line a name.
+fn find_marker<'a>(lines: &'a [Line<'a>]) -> Option<&'a Line<'a>> {
+    let counts_up = |(number, line): (u32, &Line)| {
+        line.name.split_once(char::is_whitespace).is_some_and(|(it, _)| it.parse() == Ok(number))
+    };
+    if lines.len() > 1 && (1..).zip(lines).all(counts_up) {
+        return lines.first();
+    }
+    lines.iter().find(|line| {
+        let text = if line.name.is_empty() { line.address.unwrap_or_default() } else { line.name };
+        let is_commented = line.address.is_some_and(|address| address.starts_with('#'));
+        // Any sign may be a bullet, and so may a number in a circle.
+        let is_bullet =
+            |word: &str| !word.contains(|c: char| c.is_alphabetic() || c.is_ascii_digit());
+        let has_bullet = text.split_once(char::is_whitespace).is_some_and(|(it, _)| is_bullet(it));
+        !text.starts_with('"')
+            && (has_marker(text) || has_bullet || is_commented || is_numbered(line.name))
+    })
 }
 
 /// What a title seldom has in common with the names below it.
@@ -122,9 +148,11 @@ fn find_note<'a>(lines: &'a [Line<'a>], has_header: bool) -> Option<&'a Line<'a>
         has_header || lines.iter().any(|it| has_letter(it.name) || it.address.is_some());
     let is_note = |line: &&Line| {
         let meaning = Meaning::of(line.name);
-        let is_title =
-            meaning.is_name_title() || matches!(meaning, Meaning::Role | Meaning::LabelledName);
+        let is_title = meaning.is_name_title()
+            || matches!(meaning, Meaning::Role | Meaning::PersonName | Meaning::LabelledName);
+        let names_things = meaning == Meaning::Detail && line.name.to_lowercase().ends_with("name");
         needs_letters && !has_letter(line.name)
+            || names_things
             || line.name.ends_with(':')
             || is_title && line.address.is_none()
     };

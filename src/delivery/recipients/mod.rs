@@ -13,6 +13,7 @@ mod tests;
 use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
 use utoipa::ToSchema;
 
 use self::header::Header;
@@ -90,6 +91,15 @@ pub enum LineFault {
         "this looks like a title or a note; delete the line, or put it in double quotes if it is a name"
     )]
     NotAName,
+    #[error(
+        "this has a comment or the marker of a list, such as #, - or 1.; leave only the name, or \
+         delete the line. If it belongs to the name, put that in double quotes"
+    )]
+    Marker,
+    #[error(
+        "this row has a comment or the marker of a list, such as #, - or 1.; delete that, or the row"
+    )]
+    MarkedRow,
     #[error("this row looks like a note or a total; delete it, or give it a mail address")]
     NotARecipient,
     #[error("the row has two different mail addresses; remove the one beside the name")]
@@ -163,6 +173,16 @@ pub struct ListedRecipient {
     /// The directory is unique within the list, even if case is ignored.
     #[serde(flatten)]
     pub safe_name: SafeName,
+    /// The numbers of the lines on which the list has this recipient, counted from 1.
+    pub lines: Vec<usize>,
+}
+
+impl ListedRecipient {
+    /// Returns the name in paths without the address, and that with it. The second one tells the
+    /// recipient from a namesake.
+    pub fn safe_names(&self) -> [SafeName; 2] {
+        [self.recipient.name(), self.recipient.as_str()].map(|name| SafeName::new(name, false))
+    }
 }
 
 /// A recipient as the list spells it.
@@ -172,6 +192,8 @@ struct Entry {
     email: Option<String>,
     /// The name and the address.
     recipient: Recipient,
+    /// `None` for a recipient beside the list.
+    line: Option<usize>,
 }
 
 impl Entry {
@@ -190,7 +212,8 @@ impl Entry {
             Some(email) if !email.eq_ignore_ascii_case(name) => format!("{name} <{email}>").parse(),
             _ => name.parse(),
         };
-        Ok(Self { name: name.parse()?, email: email.map(str::to_owned), recipient: recipient? })
+        let email = email.map(str::to_owned);
+        Ok(Self { name: name.parse()?, email, recipient: recipient?, line: None })
     }
 }
 
@@ -245,16 +268,18 @@ fn without_repeats(entries: Vec<Entry>, warnings: &mut Vec<String>) -> Vec<Liste
     for Entry { name, email, .. } in &entries {
         addresses.entry(name.folded()).or_default().insert(email.as_deref().map(str::to_lowercase));
     }
-    let mut recipients = Vec::new();
-    let mut names = HashSet::new();
+    let mut recipients: Vec<ListedRecipient> = Vec::new();
+    let mut indexes = HashMap::new();
     let mut folded_names = HashSet::new();
     let mut reported = HashSet::new();
-    for Entry { name, email, recipient } in entries {
+    for Entry { name, email, recipient, line } in entries {
         let has_namesake = addresses[&name.folded()].len() > 1;
         let name = if has_namesake { &recipient } else { &name };
         // With the same address, another case does not make another person.
         let identity = if email.is_some() { name.folded() } else { name.to_string() };
-        if !names.insert(identity) {
+        let index = *indexes.entry(identity).or_insert(recipients.len());
+        if let Some(first) = recipients.get_mut(index) {
+            first.lines.extend(line);
             if reported.insert(name.to_string()) {
                 warnings.push(format!(
                     "the name {} is repeated, and gets one copy; give different people different \
@@ -272,9 +297,39 @@ fn without_repeats(entries: Vec<Entry>, warnings: &mut Vec<String>) -> Vec<Liste
             ));
         }
         let safe_name = SafeName::new(name.as_str(), has_twin);
-        recipients.push(ListedRecipient { name: name.to_string(), email, recipient, safe_name });
+        let (name, lines) = (name.to_string(), Vec::from_iter(line));
+        recipients.push(ListedRecipient { name, email, recipient, safe_name, lines });
     }
     recipients
+}
+
+/// Returns true if `text` begins with a bullet, or has a comment.
+fn has_marker(text: &str) -> bool {
+    const BULLETS: [char; 17] =
+        ['-', '*', '+', '>', '‐', '–', '—', '•', '·', '‣', '◦', '▪', '●', '○', '・', '☐', '✓'];
+    let is_comment = |word: &str| matches!(word, "#" | "//");
+    text.starts_with(BULLETS) && has_letter(text)
+        || text.starts_with("//")
+        || text.strip_prefix('#').is_some_and(|rest| !rest.starts_with(char::is_numeric))
+        || text.split_whitespace().any(is_comment)
+}
+
+/// Returns true if `name` begins like an item of a list: with `1.`, `1 -`, `(1)`, `ii.`, `a)` or `[x]`.
+fn is_numbered(name: &str) -> bool {
+    let name: String = name.nfkc().collect();
+    let Some((label, rest)) = name
+        .trim_start_matches(['(', '['])
+        .split_once(['.', ')', ']', ':', '、'])
+        .or_else(|| name.split_once(" - "))
+    else {
+        return false;
+    };
+    // A capital letter before a full stop is an initial.
+    let is_letter =
+        label.len() == 1 && !(name.starts_with(char::is_uppercase) && name[1..].starts_with('.'));
+    let is_roman = !label.is_empty() && label.chars().all(|c| "ivx".contains(c));
+    label.parse::<u16>().is_ok() && has_letter(rest)
+        || (is_letter || is_roman) && rest.starts_with(' ')
 }
 
 fn has_letter(text: &str) -> bool {

@@ -6,7 +6,9 @@ use itertools::Itertools as _;
 
 use super::columns::Columns;
 use super::header::{Header, Meaning, Row, rows};
-use super::{Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter};
+use super::{
+    Entry, LineFault, ListError, RECIPIENTS_MAX, Reading, has_letter, has_marker, is_numbered,
+};
 use stegcluster_api::mail_address::{has_address, is_address, split_mailbox};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_api::record::in_message;
@@ -36,7 +38,13 @@ pub(super) fn parse(text: &str, header: &Header, reading: &mut Reading) -> Resul
         {
             return Err(LineFault::SameName.at(row.line));
         }
-        reading.entries.push(entry);
+        reading.entries.push(Entry { line: Some(row.line), ..entry });
+    }
+    // One such name among others, as that of a football club, is no numbering.
+    let own = &reading.entries[reading.entries.len() - rows.len()..];
+    let names = own.iter().map(|entry| entry.name.as_str()).filter(|name| !is_address(name));
+    if 2 * names.filter(|name| is_numbered(name)).count() > rows.len() {
+        return Err(LineFault::MarkedRow.at(rows[0].line));
     }
     let lacks_whole = |row| columns.whole.is_none_or(|whole| whole.cell(row).is_none());
     let parts = if rows.iter().any(lacks_whole) { &columns.parts[..] } else { &[] };
@@ -52,6 +60,11 @@ fn entry(columns: &Columns, row: &Row, warnings: &mut Vec<String>) -> Result<Ent
     let plain_name = split_mailbox(&name).map_or(&*name, |(name, _)| name);
     if !plain_name.is_empty() && !has_letter(plain_name) || SPREADSHEET_ERRORS.contains(&&*name) {
         return Err(LineFault::NoLetter);
+    }
+    // A comment sign stands before the first cell, whatever column that is.
+    let first = row.cells.get(0).filter(|cell| cell.starts_with(['#', '/']));
+    if has_marker(plain_name) || first.is_some_and(has_marker) {
+        return Err(LineFault::MarkedRow);
     }
     let texts = columns.addresses.iter().filter_map(|column| column.cell(row)).collect_vec();
     if let Some((display_name, address)) = texts.iter().find_map(|text| split_address_cell(text)) {

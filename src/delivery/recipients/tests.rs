@@ -104,6 +104,8 @@ fn unclear_name_is_refused_and_the_advised_header_works() {
         ("Reporter Name,Contact,Email", "Tom Weber,via her agent,t@x.org"),
         ("Name,First name,Last name,Email", "Daily Post,Tom,Weber,t@x.org"),
         ("Name,Email,Sukunimi", "Tom,t@x.org,Weber"),
+        ("Email,Album Name", "t@x.org,Wallpaper pack"),
+        ("Bestellung,Email", "Wallpaper pack,t@x.org"),
         ("Ville,Courriel", "Paris,t@x.org"),
         ("Email,Poznámka", "t@x.org,met at the fair"),
         ("name,recipient", "a,b"),
@@ -118,12 +120,56 @@ fn unclear_name_is_refused_and_the_advised_header_works() {
 }
 
 #[test]
+fn comment_or_marker_is_refused_and_a_product_is_no_recipient() {
+    for line in [
+        "# Ida",
+        "#Ida",
+        "// Ida",
+        "- Ida",
+        "•Ida",
+        "2. Ida",
+        "2) Ida",
+        "b) Ida",
+        "2 - Ida",
+        "2: Ida",
+        "b. Ida",
+        "ii. Ida",
+        "[x] Ida",
+        "[ ] Ida",
+        "→ Ida",
+        "② Ida",
+        "２．Ida",
+        "Ida # left",
+    ] {
+        assert_eq!(parse(format!("Tom\n{line}")), Err(LineFault::Marker.at(2)), "{line}");
+        assert_eq!(read(format!("Tom\n\"{line}\"")), format!("Tom|{line}"));
+    }
+    assert!(parse("Product Name\nPoster\nMug").is_err());
+    assert_eq!(parse("1 Tom\n2 Ida"), Err(LineFault::Marker.at(1)));
+    assert_eq!(
+        read("J. Doe\n3 Sisters\nC# Weekly\nAnn-Kathrin"),
+        "J. Doe|3 Sisters|C# Weekly|Ann-Kathrin"
+    );
+    for list in [
+        "name,email\n# Ida,i@x.org",
+        "name,email\n1. Ida,i@x.org",
+        "email,name\n#i@x.org,Ida\nt@x.org,Tom",
+    ] {
+        assert_eq!(parse(list), Err(LineFault::MarkedRow.at(2)), "{list}");
+    }
+    for list in ["Email,Product Name\nt@x.org,Tulip print", "Job Title,Email\nTeam lead,t@x.org"] {
+        assert_eq!(read(list), "t@x.org=t@x.org");
+    }
+}
+
+#[test]
 fn address_may_follow_the_name_and_reaches_only_the_ledger() {
     let list = "Tom Weber <t@x.org>,\n\"Lund, Ida\" <i@x.org>\n\"Berg, Eva <e@x.org>\"\nanna";
     assert_eq!(read(list), "Tom Weber=t@x.org|Lund, Ida=i@x.org|Berg, Eva=e@x.org|anna");
     let others = ["Tom Weber<t@x.org>".parse().unwrap()];
     let [tom] = &RecipientList::parse("", &others).unwrap().recipients[..] else { panic!() };
-    assert_eq!(tom, &parse("name,email\nTom Weber,t@x.org").unwrap().recipients[0]);
+    let listed = parse("name,email\nTom Weber,t@x.org").unwrap().recipients.remove(0);
+    assert_eq!(ListedRecipient { lines: vec![2], ..tom.clone() }, listed);
     assert_eq!(tom.recipient.as_str(), "Tom Weber <t@x.org>");
     assert_eq!([&tom.safe_name.directory, &tom.safe_name.suffix], ["Tom Weber", "Tom_Weber"]);
 }

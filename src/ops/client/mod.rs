@@ -45,10 +45,12 @@ use retry::{
     COOLDOWN, FailedAttempt, NextAttempt, OutageSign, Preference, Retries, ServerState,
     TimedAttempts,
 };
+use stegcluster_api::backup::LastBackup;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
     Consistency, IDEMPOTENCY_KEY, MarkResponse, RecordView, RecordsResponse,
 };
+use stegcluster_api::codec::{EXISTING_COPY, ImageFacts, LISTED_RECORD};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
@@ -117,6 +119,10 @@ pub struct MarkRequest<'a> {
     pub background: Option<Background>,
     /// The metadata to keep, or `None` for the default.
     pub metadata: Option<Metadata>,
+    /// True to get the copy that the recipient has already, if there is one.
+    pub wants_existing: bool,
+    /// The record that a manifest lists for this recipient and this image.
+    pub listed: Option<&'a RecordId>,
 }
 
 /// A blocking API client. Clones share their connection pool and per-server state.
@@ -266,8 +272,25 @@ impl Client {
             .text("metadata", request.metadata)
             // A file name would become the default title.
             .named_file("file", "", request.image);
-        let request = form.post("/api/v1/mark").header(IDEMPOTENCY_KEY, id.as_str());
-        self.send(&request.header("accept", "application/json"), RawResponse::json)
+        let mut post = form
+            .post("/api/v1/mark")
+            .header(IDEMPOTENCY_KEY, id.as_str())
+            .header(EXISTING_COPY, if request.wants_existing { "true" } else { "false" });
+        if let Some(listed) = request.listed {
+            post = post.header(LISTED_RECORD, listed.as_str());
+        }
+        self.send(&post.header("accept", "application/json"), RawResponse::json)
+    }
+
+    /// Returns what the ledger knows about the `image` with this file `name`.
+    pub fn image_facts(&self, image: &[u8], name: &str) -> RetryResult<ImageFacts> {
+        let form = MultipartForm::new().named_file("file", name, image);
+        self.send(&form.post("/api/delivery/image"), RawResponse::json)
+    }
+
+    /// Returns what the last backup of a node lacks.
+    pub fn last_backup(&self) -> RetryResult<LastBackup> {
+        self.send(&RawRequest::get("/api/last-backup"), RawResponse::json)
     }
 
     /// Searches for the recipients of an image. `originals` are files that it may show. With

@@ -69,9 +69,10 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     match segments(path) {
         (Some("admin"), _) => Some(Role::Admin),
         (Some("api"), Some("status")) => Some(Role::Monitor),
-        (Some("api"), Some("capacity" | "trace" | "report" | "recipients" | "pixel-digest")) => {
-            Some(Role::Read)
-        }
+        (
+            Some("api"),
+            Some("capacity" | "trace" | "report" | "recipients" | "pixel-digest" | "delivery"),
+        ) => Some(Role::Read),
         // Whoever may trace with an original may also send it beforehand.
         (Some("api"), Some("references")) => Some(Role::Read),
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),

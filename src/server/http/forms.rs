@@ -128,6 +128,24 @@ pub struct RecipientsForm {
 }
 
 #[derive(ToSchema)]
+pub struct BatchForm {
+    /// JSON that describes the files of a batch. At most 8 MiB.
+    list: Binary,
+}
+
+#[derive(ToSchema)]
+pub struct DeliveryImageForm {
+    /// An image in any format that `mark` reads. The other fields are those of a mark.
+    file: Binary,
+    #[schema(nullable = false)]
+    format: Option<CopyFormat>,
+    #[schema(nullable = false)]
+    background: Option<Background>,
+    #[schema(nullable = false)]
+    metadata: Option<Metadata>,
+}
+
+#[derive(ToSchema)]
 pub struct CapacityForm {
     /// An image in any format that `mark` reads.
     cover: Binary,

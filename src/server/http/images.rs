@@ -2,24 +2,25 @@
 //! images.
 
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::codec::{
-    Consistency, CopyNames, EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView,
+    Consistency, CopyNames, EXISTING_COPY, EmbedResponse, ExtractResponse, LISTED_RECORD,
+    MarkResponse, NO_RECORD, RecordView,
 };
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::{Durability, MarkOptions, Recipient, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
-use stegcluster_delivery::file_name::{SafeName, delivered_name};
+use stegcluster_delivery::file_name::{SafeName, delivered_name, without_recipient};
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_platform::clock;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
-    CapacityResponse, CopyFormat, Digest, EmbedSummary, Format, Metadata, Method, OutputFormat,
-    Robustness, Warning,
+    CapacityResponse, CopyFormat, Digest, EmbedSummary, Format, Method, OutputFormat, Robustness,
+    Warning,
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -291,7 +292,14 @@ pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -
 /// Responds once a quorum has the record on disk. The node checks the watermark first, and responds
 /// with 422 `cannot_mark` if it is unreadable. A JPEG keeps its format and quality.
 #[utoipa::path(
-    post, path = "/api/v1/mark", tag = "Images", params(WriteOptions),
+    post, path = "/api/v1/mark", tag = "Images",
+    params(
+        WriteOptions,
+        ("X-Existing-Copy" = Option<bool>, Header, nullable = false, description = "True to get the copy that this \
+            recipient has of this image, with these options, and no new record. Only an admin, or \
+            the token that made the record, gets it. If a second copy is made instead, the warning \
+            `new_copy` says why."),
+    ),
     request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The copy. JSON has fields instead of headers.",
@@ -304,7 +312,7 @@ pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -
                 ("x-node" = NodeName, description = "The node that did the work."),
                 ("x-durability" = Durability, description = "The durability of the record."),
                 ("x-stego-sha256" = Digest, description = "SHA-256 of the image."),
-                ("x-replayed" = bool, description = "True if the ledger already had this id."),
+                ("x-replayed" = bool, description = "True if the ledger already had the record."),
                 ("x-robustness" = Robustness, description = "The result of the checks."),
                 ("x-warning" = String, description = "The warnings, joined by semicolons."),
                 ("content-disposition" = String, description = "A file name like `photo.press.jpg`."),
@@ -335,21 +343,42 @@ pub async fn mark(
         .parsed("title")?
         .or_else(|| Title::from_path(path.as_ref()?))
         .or_else(|| Title::from_file_name(file_name.as_ref()?));
-    let options = MarkOptions {
-        format: representation.format(fields.parsed("format")?),
-        background: fields.parsed("background")?,
-        keep_metadata: fields.parsed::<Metadata>("metadata")?.and_then(Metadata::to_keep),
+    let options = fields.mark_options()?;
+    let options = MarkOptions { format: representation.format(Some(options.format)), ..options };
+    let wants_existing = match headers.get(EXISTING_COPY).map(HeaderValue::as_bytes) {
+        None | Some(b"false") => false,
+        Some(b"true") => true,
+        Some(_) => {
+            return Err(HttpError::BadRequest("X-Existing-Copy is `true` or `false`".into()));
+        }
     };
+    let listed = headers.get(LISTED_RECORD).and_then(|id| id.to_str().ok()?.parse().ok());
     let response_form = representation.response_form();
-    let request = MarkRequest { id, image, recipient, title, options, response_form, by };
-    let MarkResult { receipt, file, robustness, checks, warnings, memory } =
+    let request = MarkRequest {
+        id,
+        image,
+        recipient,
+        title,
+        options,
+        response_form,
+        by,
+        wants_existing,
+        listed,
+    };
+    let MarkResult { receipt, existed, file, robustness, checks, warnings, memory } =
         service.mark(request).await?;
     let media_type = sniff_mime(&file);
+    let own_name = |name: String| match receipt.record.parents() {
+        [] => name,
+        _ => without_recipient(&name, receipt.record.cover_sha256, None),
+    };
+    let (path, file_name) = (path.map(own_name), file_name.map(own_name));
     if as_json {
         let body = MarkResponse {
             record: receipt.record.into(),
             durability: Durability::Quorum,
             replayed: receipt.replayed,
+            existed,
             media_type: media_type.to_owned(),
             robustness,
             checks,

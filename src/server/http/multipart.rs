@@ -9,6 +9,8 @@ use futures_util::stream;
 use memchr::memmem;
 use multer::Multipart;
 use stegcluster_api::limits::{FIELD_BYTES_MAX, PART_HEAD_BYTES_MAX, TRACE_ORIGINALS_MAX};
+use stegcluster_api::record::MarkOptions;
+use stegcluster_types::Metadata;
 
 use super::disposition::uploaded_name;
 use super::error::HttpError;
@@ -177,6 +179,15 @@ impl Fields {
             Err(_) if NULL_SPELLINGS.contains(&text.as_str()) => Ok(None),
             Err(error) => Err(HttpError::invalid(&format!("the field `{name}`"))(error)),
         }
+    }
+
+    /// Returns the options of a marked copy.
+    pub fn mark_options(&mut self) -> Result<MarkOptions, HttpError> {
+        Ok(MarkOptions {
+            format: self.parsed("format")?.unwrap_or_default(),
+            background: self.parsed("background")?,
+            keep_metadata: self.parsed::<Metadata>("metadata")?.and_then(Metadata::to_keep),
+        })
     }
 
     /// Like [`Self::parsed`], for a boolean in any of the spellings of [`Flag`].

@@ -19,7 +19,7 @@ use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
 use super::forms::Binary;
 use super::{
-    HttpResult, admin, auth, cluster, events, images, keys, origin, program, recipients, records,
+    HttpResult, admin, auth, cluster, delivery, events, images, keys, origin, program, records,
     references, test_runs,
 };
 use crate::service::Service;
@@ -51,7 +51,8 @@ use crate::service::Service;
     ),
     paths(
         images::embed, images::extract, images::mark, images::trace, images::report,
-        recipients::recipients, images::pixel_digest, references::add_reference,
+        delivery::recipients, delivery::files, delivery::image, delivery::plan,
+        images::pixel_digest, references::add_reference,
         references::missing_references, images::default_capacity,
         images::capacity, images::compare, images::commit, images::dataset,
         records::page, records::record, records::export, records::last_backup, events::events,

@@ -16,7 +16,7 @@ use super::reply::{self, Response};
 
 /// Request headers that a page may set.
 const ALLOWED_HEADERS: &str = "accept, authorization, content-type, idempotency-key, last-event-id, x-cluster-id, \
-     x-durability, x-request-id, x-requested-with, x-test-run";
+     x-durability, x-existing-copy, x-request-id, x-requested-with, x-test-run";
 const ALLOWED_METHODS: &str = "GET, HEAD, POST";
 /// How long a browser may cache a preflight response, in seconds.
 const MAX_AGE_S: &str = "600";

@@ -37,8 +37,8 @@ pub struct PageQuery {
     #[serde(default)]
     #[param(default = Consistency::default)]
     consistency: Consistency,
-    /// Only the copies for this recipient. Compares the whole name, and ignores case. A name
-    /// selects everybody who has it, `Name <address>` one of them, and `Name <>` the one without a
+    /// Only the copies for this recipient. Compares the whole name, and ignores case. A name or
+    /// a mail address selects everybody who has it, `Name <address>` one of them, and `Name <>` the one without a
     /// mail address.
     #[serde(rename = "for")]
     #[param(value_type = Option<Recipient>)]

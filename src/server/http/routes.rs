@@ -14,16 +14,15 @@ use super::filters::{
     stream_permit, unpaused_service, upload, write_options,
 };
 use super::forms::{
-    CapacityForm, CompareForm, EmbedForm, ExtractForm, ImageForm, MarkForm, RecipientsForm,
-    TraceForm,
+    BatchForm, CapacityForm, CompareForm, DeliveryImageForm, EmbedForm, ExtractForm, ImageForm,
+    MarkForm, RecipientsForm, TraceForm,
 };
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
-use super::recipients::recipients;
 use super::reply::Response;
 use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
-    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
-    program, records, references,
+    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, delivery, events, images, keys,
+    openapi, program, records, references,
 };
 
 /// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
@@ -53,7 +52,9 @@ fn api_routes() -> Vec<Route> {
     let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
     let trace = post().and(query()).and(upload()).then(trace);
     let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
-    let recipients = post().and(form::<RecipientsForm>()).then(recipients);
+    let recipients = post().and(form::<RecipientsForm>()).then(delivery::recipients);
+    let batch = || post().and(form::<BatchForm>()).boxed();
+    let delivery_image = post().and(form::<DeliveryImageForm>()).then(delivery::image);
     let pixel_digest = post().and(form::<ImageForm>()).then(images::pixel_digest);
     let add_reference =
         post().and(query()).and(form::<ImageForm>()).then(references::add_reference);
@@ -72,6 +73,12 @@ fn api_routes() -> Vec<Route> {
         route("api_trace", path!("api" / "v1" / "trace").and(trace)),
         route("api_report", path!("api" / "v1" / "report").and(report)),
         route("api_recipients", path!("api" / "recipients").and(recipients)),
+        route(
+            "api_delivery",
+            path!("api" / "delivery" / "files").and(batch()).then(delivery::files),
+        ),
+        route("api_delivery", path!("api" / "delivery" / "image").and(delivery_image)),
+        route("api_delivery", path!("api" / "delivery" / "plan").and(batch()).then(delivery::plan)),
         route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
         route("api_pixel_digest", path!("api" / "pixel-digest").and(pixel_digest)),
         route("api_references", path!("api" / "references").and(add_reference)),

@@ -371,7 +371,7 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
 
 #[tokio::test]
 async fn routes_with_names_need_the_token_and_the_own_machine() {
-    let private = "/api/keys /api/last-backup /api/pixel-digest /api/recipients /api/references \
+    let private = "/api/delivery/files /api/delivery/image /api/delivery/plan /api/keys /api/last-backup /api/pixel-digest /api/recipients /api/references \
                    /api/references/missing /api/v1/mark /api/v1/records /api/v1/records/{id} /api/v1/report /api/v1/trace";
     let host = ("host", "127.0.0.1:8081");
     let members_page = ("origin", "http://192.0.2.2:8082");
@@ -504,7 +504,7 @@ const ROLES: [(&str, &str); 5] = [
         "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/dataset/0 \
          /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record \
          /api/v1/report /api/recipients /api/pixel-digest /api/references /api/references/missing \
-         /api/last-backup",
+         /api/last-backup /api/delivery/files /api/delivery/image /api/delivery/plan",
     ),
     (
         "embed",

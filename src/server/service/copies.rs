@@ -44,19 +44,6 @@ impl Service {
         })
         .await
     }
-
-    /// Returns true if no other copy precedes `record` in this node's ledger. The ledger may not have
-    /// `record` yet: a write is acknowledged once it is committed.
-    pub(super) async fn is_first_copy(&self, record: &Record) -> Result<bool> {
-        let mut images = self.copy_index(Consistency::Stale).await?.images;
-        if images.watermark_ids().flatten().next().is_none() {
-            // Two copies that are marked at once would both find an empty ledger.
-            images =
-                self.copy_index(Consistency::Linearizable).await.map_or(images, |it| it.images);
-        }
-        let first = images.watermark_ids().flatten().next();
-        Ok(record.mark.as_ref().is_some_and(|mark| first.is_none_or(|id| *id == mark.id.0)))
-    }
 }
 
 impl LedgerCopies {

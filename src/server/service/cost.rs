@@ -167,6 +167,16 @@ pub fn recipients(list_bytes: usize) -> u64 {
     96 * (list_bytes as u64).min(LIST_BYTES_MAX)
 }
 
+/// Parsing and sorting the JSON about the files of a batch.
+pub fn batch(json_bytes: usize) -> u64 {
+    32 * json_bytes as u64
+}
+
+/// A plan and its JSON. They have each path and name several times, and a short one has overhead.
+pub fn plan(text_bytes: usize) -> u64 {
+    32 * text_bytes as u64
+}
+
 /// How a response carries its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResponseForm {

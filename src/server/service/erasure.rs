@@ -94,7 +94,9 @@ impl Service {
         let namesakes = Arc::clone(&self.inner.namesakes);
         let (view, request) = (ledger.clone(), name.clone());
         let selected = self.blocking(move || namesakes.find(&view, &request)).await?;
-        let mut people = selected.into_iter().unique_by(Recipient::person).collect_vec();
+        // An erasure cannot be undone, so an address alone only reports those who have it.
+        let named = selected.into_iter().filter(|it| it.person().name == name.person().name);
+        let mut people = named.unique_by(Recipient::person).collect_vec();
         if people.len() > 1 {
             let namesakes = people.iter().map(Recipient::selector).take(NAMESAKES_REPORTED_MAX);
             let response = ForgetResponse { namesakes: namesakes.collect(), ..Default::default() };
@@ -104,7 +106,9 @@ impl Service {
         let scan = NameScan::new(erased.clone().unwrap_or(name));
         let Matches { all, ids_with_name, similar_recipients, similar_titles } =
             self.blocking(move || scan.run(&ledger)).await?;
-        let mut spellings = similar_recipients.ids().chain(similar_titles.ids()).unique();
+        let similar_recipients = similar_recipients.ids().collect_vec();
+        let mut spellings =
+            similar_recipients.clone().into_iter().chain(similar_titles.ids()).unique();
         let similar = spellings.by_ref().take(IDS_REPORTED_MAX).collect();
         let [recipients, titles] = [&all.recipients, &all.titles].map(|ids| ids.len() as u64);
         let response = ForgetResponse {
@@ -113,6 +117,7 @@ impl Service {
             titles,
             ids_with_name,
             similar,
+            similar_recipients: similar_recipients.into_iter().take(IDS_REPORTED_MAX).collect(),
             more_similar: spellings.next().is_some(),
             ..Default::default()
         };
@@ -233,7 +238,7 @@ impl NameScan {
         if decoded != title {
             found = found.max(self.search.find_in(&decoded));
         }
-        if is_own && (found == Occurrence::Possible || self.name.partly_occurs_in(&decoded)) {
+        if is_own && (found != Occurrence::Absent || self.name.partly_occurs_in(&decoded)) {
             return Occurrence::Certain;
         }
         found
@@ -315,7 +320,8 @@ mod tests {
     #[tokio::test]
     async fn doubtful_spelling_is_reported_or_erased_in_the_recipients_own_copy() {
         for (name, title) in [
-            ("anna", "savanna.png"),
+            ("anna", "annafinal.png"),
+            ("Ida", "Idas.png"),
             ("anna", "Annas Vertrag.png"),
             ("Anna Berg", "Berg, Anna.png"),
             ("Zoë", "zoe.png"),
@@ -331,6 +337,12 @@ mod tests {
             ("🦊", "for🦊.png"),
         ] {
             assert_eq!(erase_beside(name, "legal", title).await, (0, 1), "{name} in {title}");
+            assert_eq!(erase_beside(name, name, title).await, (1, 0), "{name} in {title}");
+        }
+        for (name, title) in
+            [("Ida", "Florida.png"), ("anna", "savanna.png"), ("Tom", "tomato.png")]
+        {
+            assert_eq!(erase_beside(name, "legal", title).await, (0, 0), "{name} in {title}");
             assert_eq!(erase_beside(name, name, title).await, (1, 0), "{name} in {title}");
         }
     }

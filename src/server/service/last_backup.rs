@@ -1,14 +1,25 @@
-//! Remembers the last backup, so that the dashboard can say which copies it lacks.
+//! Remembers the last backup, so that `mark` and the dashboard can say which copies it lacks.
 //!
 //! A download is no backup yet, because the client's disk may be full. So the client reports the
 //! backup's head once it has saved the file.
 
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
 use stegcluster_api::backup::LastBackup;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::ChainHead;
+use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_config::datadir::{IDENTITY_FILE, LAST_BACKUP_FILE, load_json, save_json};
 
 use super::{Result, Service, ServiceError};
+
+/// Sets the time of the last backup of the node in `dir`. Blocks on the disk.
+pub(super) fn update_metric(dir: &Path, metrics: &Metrics) {
+    let noted = dir.join(LAST_BACKUP_FILE).metadata().and_then(|file| file.modified());
+    let age = noted.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    metrics.last_backup_timestamp_seconds.set(age.as_secs().cast_signed());
+}
 
 impl Service {
     /// Compares this node's ledger with its last backup.
@@ -21,10 +32,12 @@ impl Service {
                 Ok(Some(head)) if ledger.contains_head(head)? => Some(head),
                 Ok(_) | Err(_) => None,
             };
-            let newer_copies =
-                indexer.update(ledger)?.copies_after(head.unwrap_or_default().records).count()
-                    as u64;
-            Ok(LastBackup { exists: head.is_some(), newer_copies })
+            let (index, records) = (indexer.update(ledger)?, head.unwrap_or_default().records);
+            Ok(LastBackup {
+                exists: head.is_some(),
+                newer_copies: index.copies_after(records).count() as u64,
+                has_erased_name: head.is_some() && index.erasures().any(|at| at > records),
+            })
         })
         .await
     }
@@ -38,12 +51,15 @@ impl Service {
             return Err(ServiceError::UnknownHead);
         }
         let dir = self.deps().info.data_dir.clone();
+        let metrics = self.deps().metrics.clone();
         let save = move || {
             // In an emptied directory, this file would keep a new node from starting.
             if !dir.join(IDENTITY_FILE).exists() {
                 return Err("the files of its data directory are missing".to_owned());
             }
-            save_json(&dir, LAST_BACKUP_FILE, &head).map_err(|error| error.to_string())
+            save_json(&dir, LAST_BACKUP_FILE, &head).map_err(|error| error.to_string())?;
+            update_metric(&dir, &metrics);
+            Ok(())
         };
         self.blocking(save).await.map_err(|cause| ServiceError::BackupNotNoted { cause })?;
         self.last_backup().await

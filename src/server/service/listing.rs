@@ -7,7 +7,9 @@ use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, SEARCH_RECORDS_MAX};
-use stegcluster_api::record::{NameSearch, Occurrence, Record, folded};
+use stegcluster_api::record::{
+    NameSearch, Occurrence, Recipient, Record, Title, Watermark, folded,
+};
 use stegcluster_cluster::ledger::namesakes::Namesakes;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_types::Digest;
@@ -18,7 +20,7 @@ use super::{Result, Service, ServiceError};
 #[derive(Debug, Clone, Default)]
 pub struct ListRequest {
     pub filter: RecordFilter,
-    /// Matches a part of the title or the recipient, a prefix of the id or a digest, or the exact
+    /// Matches words of the title and the recipient, a prefix of the id or a digest, or the exact
     /// node or method. An exact id or image digest returns only that record.
     pub text: Option<String>,
     /// Matches a part of the recipient, in any spelling.
@@ -136,12 +138,15 @@ struct TextQuery<'a> {
     folded: String,
     /// Finds a recipient with other accents, punctuation or word order.
     name: Option<NameSearch>,
+    /// Each word, folded and as a name. All must be in the recipient or in the title.
+    words: Vec<(String, Option<NameSearch>)>,
 }
 
 impl<'a> TextQuery<'a> {
     fn new(text: &'a str) -> Self {
-        let name = text.parse().ok().as_ref().map(NameSearch::new);
-        Self { text, folded: folded(text), name }
+        let search = |text: &str| text.parse().ok().as_ref().map(NameSearch::new);
+        let words = text.split_whitespace().map(|word| (folded(word), search(word))).collect();
+        Self { text, folded: folded(text), name: search(text), words }
     }
 
     fn is_in(&self, name: &str) -> bool {
@@ -157,7 +162,6 @@ impl<'a> TextQuery<'a> {
     }
 
     fn matches(&self, record: &Record) -> bool {
-        let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
         record.id.as_str().starts_with(self.text)
             || record.id.has_short_id(self.text)
             || record.node.as_str() == self.text
@@ -165,7 +169,20 @@ impl<'a> TextQuery<'a> {
             || record.stego_sha256.to_string().starts_with(&self.folded)
             || record.cover_sha256.to_string().starts_with(&self.folded)
             || self.matches_recipient(record)
-            || title.is_some_and(|title| self.is_in(title.as_str()))
+            || record.mark.as_ref().is_some_and(|mark| self.has_all_words(mark))
+    }
+
+    fn has_all_words(&self, mark: &Watermark) -> bool {
+        let recipient = mark.recipient.as_ref().map_or("", Recipient::as_str);
+        let text = format!("{recipient} {}", mark.title.as_ref().map_or("", Title::as_str));
+        let folded_text = folded(&text);
+        self.words.iter().all(|(word, search)| {
+            // The search for a name takes longer, and finds other accents.
+            let has_accents = !(word.is_ascii() && text.is_ascii());
+            folded_text.contains(word)
+                || has_accents
+                    && search.as_ref().is_some_and(|it| it.find_in(&text) != Occurrence::Absent)
+        })
     }
 }
 

@@ -27,14 +27,12 @@ use stegcluster_watermark::{CopyOptions, HostImage, MarkedCopy, Reference, Water
 use super::analysis::{Analysis, AnalysisJob, Ancestry};
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
+use super::existing_copy::{ExistingCopy, NewCopyReason, WantedCopy};
 use super::references;
 use super::upload::InspectedImage;
 use super::{ResponseForm, Result, Service, ServiceError, cost};
 use crate::references::{ReferenceError, ReferenceFile, Shortfall};
 use crate::scheduler::{Reservation, SchedulerError};
-
-const ONLY_LEDGER: &str = "this disk has the only ledger, and no copy can be traced without it; after new copies, run \
-     `stegcluster backup create --out backup.jsonl`, and keep that file on another disk";
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -47,12 +45,18 @@ pub struct MarkRequest {
     pub response_form: ResponseForm,
     /// The name of the client's token, if the node requires tokens.
     pub by: Option<TokenName>,
+    /// True to get the copy that the recipient has already, if there is one.
+    pub wants_existing: bool,
+    /// That copy's record, if a manifest lists it. It may have another address.
+    pub listed: Option<RecordId>,
 }
 
 /// A watermarked copy with its acknowledged record.
 #[derive(Debug)]
 pub struct MarkResult {
     pub receipt: Receipt,
+    /// True if the recipient had this copy before the request.
+    pub existed: bool,
     /// A JPEG, PNG or WebP file.
     pub file: Bytes,
     pub robustness: Robustness,
@@ -106,51 +110,119 @@ impl Service {
     /// A codec or scheduler error means that no record was committed. After a ledger error the
     /// outcome is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest) -> Result<MarkResult> {
-        let MarkRequest { id, image, recipient, title, options, response_form, by } = request;
+        let MarkRequest {
+            id,
+            image,
+            recipient,
+            title,
+            options,
+            response_form,
+            by,
+            wants_existing,
+            listed,
+        } = request;
         self.require_lasting_ledger()?;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         // This also catches up with the leader. The stale reads below rely on that.
         let key = self.active_watermark_key().await?;
         let upload = Arc::new(self.inspect(image).await?);
         let pixel_digest = self.pixel_digest(&upload).await?;
-        let mark_id = WatermarkId::from_random(clock::uuid_v4());
+        let wanted = WantedCopy {
+            id: id.clone(),
+            listed,
+            sha256: upload.sha256,
+            pixel_digest,
+            recipient: recipient.clone(),
+            options,
+            by: by.clone(),
+        };
+        let (_lock, mut existing) = if wants_existing {
+            (Some(self.lock_copy(&wanted).await), self.existing_copy(wanted, &key).await?)
+        } else {
+            (None, ExistingCopy::None)
+        };
+        let new_id = WatermarkId::from_random(clock::uuid_v4());
+        let mark_id = match &existing {
+            ExistingCopy::Recorded(record) => record.mark.as_ref().map_or(new_id, |mark| mark.id),
+            ExistingCopy::None | ExistingCopy::Unusable(_) => new_id,
+        };
         let input = WatermarkInput { upload, mark_id, recipient, title, options, response_form };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let job = self.analysis_job(&input.upload, pixel_digest, &index).await?;
-        let (Analysis { ancestry, reference }, output) =
-            self.analyse_and_copy(&input, key, job).await?;
-        let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
+        let (Analysis { ancestry, reference }, mut output) =
+            self.analyse_and_copy(&input, key.clone(), job).await?;
+        if matches!(&existing, ExistingCopy::Recorded(it) if it.stego_sha256 != output.sha256) {
+            // These bytes have the earlier watermark but no record, and must not leave the node.
+            drop(output);
+            output =
+                self.make_copy(&WatermarkInput { mark_id: new_id, ..input.clone() }, &key).await?;
+            existing = ExistingCopy::Unusable(NewCopyReason::OtherBytes);
+        }
+        let (parents, mut warnings) = self.describe_ancestry(ancestry, index).await?;
+        // A retry finds the copy of its own first attempt.
+        let existed = matches!(&existing, ExistingCopy::Recorded(record) if record.id != id);
+        if let ExistingCopy::Unusable(reason) = existing {
+            warnings.push(reason.into());
+        }
+        let (receipt, output) = match existing {
+            ExistingCopy::Recorded(record) => (Receipt { record: *record, replayed: true }, output),
+            ExistingCopy::None | ExistingCopy::Unusable(_) => {
+                let mark =
+                    Watermark { pixel_digest: Some(pixel_digest), parents, ..output.mark.clone() };
+                let blank = Record::blank(id, self.deps().node.clone(), clock::unix_ms());
+                self.record_copy(Record { by, mark: Some(mark), ..blank }, input, output).await?
+            }
+        };
+        let shortfall = self.share_reference(&receipt.record, reference).await;
+        let WatermarkOutput { copy, memory, .. } = output;
+        let MarkedCopy { file, robustness, checks, warnings: copy_warnings } = copy;
+        let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
+        warnings.extend(copy_warnings.iter().map(Warning::from));
+        warnings.extend(shortfall.as_ref().map(references::warning));
+        warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
+        Ok(MarkResult { receipt, existed, file, robustness, checks, warnings, memory })
+    }
+
+    /// Completes `record` for the new copy in `output`, and commits it. Returns the copy that has
+    /// the committed record.
+    async fn record_copy(
+        &self,
+        record: Record,
+        input: WatermarkInput,
+        output: WatermarkOutput,
+    ) -> Result<(Receipt, WatermarkOutput)> {
         let record = Record {
             method: Method::Mark,
             cover_bytes: input.upload.file.bytes().len() as u64,
             stego_bytes: output.copy.file.len() as u64,
             cover_sha256: input.upload.sha256,
             stego_sha256: output.sha256,
-            by,
             pdq: output.pdq,
-            mark: Some(Watermark { pixel_digest: Some(pixel_digest), parents, ..output.mark }),
-            ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
+            ..record
         };
         self.reject_erased(&record).await?;
         self.note_copy().await;
         let receipt = self.put(record).await?;
-        let WatermarkOutput { mut copy, mut memory, .. } = output;
-        if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {
-            // The id has an earlier record. The new copy has none, and must not leave the node.
-            drop((copy, memory));
-            WatermarkOutput { copy, memory, .. } = self.repeat_copy(&receipt.record, input).await?;
+        if receipt.record.mark.as_ref().is_some_and(|mark| mark.id == output.mark.id) {
+            return Ok((receipt, output));
         }
-        let shortfall = self.share_reference(&receipt.record, reference).await;
-        let MarkedCopy { file, robustness, checks, warnings } = copy;
-        let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
-        let mut warnings: Vec<Warning> =
-            parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
-        warnings.extend(shortfall.as_ref().map(references::warning));
-        warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
-        if self.status().nodes.len() == 1 && self.is_first_copy(&receipt.record).await? {
-            warnings.push(Warning::new("only_ledger", ONLY_LEDGER));
-        }
-        Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
+        // The id has an earlier record. The new copy has none, and must not leave the node.
+        drop(output);
+        let output = self.repeat_copy(&receipt.record, input).await?;
+        Ok((receipt, output))
+    }
+
+    /// Returns true if the image of `upload` has the watermark of a recorded copy.
+    pub(super) async fn is_from_copy(&self, upload: &Arc<InspectedImage>) -> Result<bool> {
+        let index = Arc::new(self.copy_index(Consistency::Stale).await?);
+        let (copies, sha256) = (Arc::clone(&index), upload.sha256);
+        let recorded_parents = self.blocking(move || copies.recorded_parents(sha256)).await?;
+        let job = AnalysisJob { index, sha256, recorded_parents, wants_reference: Ok(false) };
+        let analysis = match job.without_image() {
+            Some(analysis) => analysis,
+            None => self.analyse(upload, job).await?,
+        };
+        Ok(matches!(analysis.ancestry, Ancestry::Known(parents) if !parents.is_empty()))
     }
 
     /// Waits until a majority has the `reference` of the original of `copy`, if that is new.
@@ -362,7 +434,7 @@ impl CopyJob {
     ) -> Result<MadeCopy, WatermarkError> {
         let Self { input, key, codec, covers } = self;
         let embedder = codec.embedder(key);
-        let load = || HostImage::from_file(open()?, input.copy_options(), embedder);
+        let load = || HostImage::from_file(open()?, copy_options(input.options), embedder);
         let host = covers.get_or_load(input.cache_key(key), load)?;
         Ok(MadeCopy { copy: host.embed(embedder, input.mark_id.0)?, host })
     }
@@ -392,28 +464,29 @@ impl CopyJob {
     }
 }
 
-impl WatermarkInput {
-    fn copy_options(&self) -> CopyOptions {
-        let MarkOptions { format, background, keep_metadata } = self.options;
-        let choice = keep_metadata.map(Metadata::from_keep);
-        CopyOptions {
-            format,
-            background,
-            metadata: MetadataPolicy::new(OutputKind::MarkedCopy, choice),
-        }
+/// Returns what the `options` of a record mean for the making of a copy.
+pub(super) fn copy_options(options: MarkOptions) -> CopyOptions {
+    let MarkOptions { format, background, keep_metadata } = options;
+    let choice = keep_metadata.map(Metadata::from_keep);
+    CopyOptions {
+        format,
+        background,
+        metadata: MetadataPolicy::new(OutputKind::MarkedCopy, choice),
     }
+}
 
+impl WatermarkInput {
     /// Returns the key of the prepared image in the cover cache.
     fn cache_key(&self, key: &WatermarkKey) -> Digest {
         // The watermark's strength depends on the key and on the output format.
-        let CopyOptions { format, background, metadata } = self.copy_options();
+        let CopyOptions { format, background, metadata } = copy_options(self.options);
         let variant = [format as u8, background.map_or(0, |it| 1 + it as u8), metadata as u8];
         Digest::sha256_parts([&self.upload.sha256.0[..], key.as_bytes(), &variant])
     }
 
     /// Estimates the memory for the copy and its response.
     fn cost(&self) -> u64 {
-        cost::mark(self.upload.file.info(), self.copy_options().keeps_jpeg())
+        cost::mark(self.upload.file.info(), copy_options(self.options).keeps_jpeg())
     }
 }
 
@@ -423,9 +496,10 @@ mod tests {
     use stegcluster_cluster::ledger::Command;
     use stegcluster_types::CopyFormat;
 
-    use super::super::TraceRequest;
     use super::super::testing::TestService;
+    use super::super::{Clearance, TraceRequest};
     use super::*;
+    use crate::scheduler::Requester;
 
     async fn mark(
         fixture: &TestService,
@@ -452,6 +526,34 @@ mod tests {
         assert_eq!(fixture.ledger.records().len(), 3);
     }
 
+    #[tokio::test]
+    async fn only_an_admin_and_the_token_that_made_a_copy_get_it_again() {
+        let fixture = TestService::new();
+        let image = Bytes::from_static(stegcluster_stego::default_cover());
+        let first = mark_as(&fixture, Some("office"), "1", &image, "Tom <t@x.org>").await.unwrap();
+        let anonymous = mark_as(&fixture, None, "2", &image, "Ida").await.unwrap();
+        for (id, token, clearance, recipient, expected) in [
+            ("3", Some("office"), Clearance::Reader, "Tom <T@x.org>", Ok(&first)),
+            ("4", None, Clearance::Operator, "Ida", Ok(&anonymous)),
+            ("5", Some("intern"), Clearance::Reader, "Tom <t@x.org>", Err(1)),
+            ("6", None, Clearance::Reader, "Ida", Err(1)),
+            ("7", None, Clearance::Operator, "Tom <other@x.org>", Err(0)),
+            ("8", None, Clearance::Operator, "Tom", Err(0)),
+        ] {
+            let by = token.map(|name| name.parse().unwrap());
+            let request =
+                MarkRequest { by, wants_existing: true, ..request(id, &image, recipient) };
+            let service = fixture.service.for_request(Requester::Own, clearance);
+            let result = service.mark(request).await.unwrap();
+            let reasons = result.warnings.iter().filter(|it| it.code == "new_copy").count();
+            assert_eq!(result.existed, expected.is_ok(), "{id}");
+            match expected {
+                Ok(earlier) => assert!(result.file == earlier.file, "{id}"),
+                Err(count) => assert_eq!((result.receipt.record.id.as_str(), reasons), (id, count)),
+            }
+        }
+    }
+
     async fn mark_as(
         fixture: &TestService,
         token: Option<&str>,
@@ -472,6 +574,8 @@ mod tests {
             options: MarkOptions::default(),
             response_form: ResponseForm::Raw,
             by: None,
+            wants_existing: false,
+            listed: None,
         }
     }
 
@@ -554,25 +658,6 @@ mod tests {
         fixture.status.send_modify(|status| Arc::make_mut(status).temporary = true);
         let marked = mark(&fixture, "a", &image, "anna").await;
         assert!(matches!(marked, Err(ServiceError::TemporaryLedger)));
-    }
-
-    #[tokio::test]
-    async fn only_the_first_copy_of_a_single_node_asks_for_a_backup() {
-        let image = Bytes::from_static(stegcluster_stego::default_cover());
-        for (members, expected) in [(1, 1), (2, 0)] {
-            let fixture = TestService::new();
-            fixture.set_leader(Some("n1"));
-            fixture.status.send_modify(|status| {
-                let status = Arc::make_mut(status);
-                status.nodes = vec![status.nodes[0].clone(); members];
-            });
-            let (anna, bob) = tokio::join!(
-                mark(&fixture, "a", &image, "anna"),
-                mark(&fixture, "b", &image, "bob")
-            );
-            let warnings = [anna.unwrap().warnings, bob.unwrap().warnings].concat();
-            assert_eq!(warnings.iter().filter(|it| it.message == ONLY_LEDGER).count(), expected);
-        }
     }
 
     #[tokio::test]

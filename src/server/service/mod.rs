@@ -12,9 +12,11 @@ mod codecs;
 mod copies;
 mod cost;
 mod covers;
+mod delivery;
 mod embed;
 mod erasure;
 mod error;
+mod existing_copy;
 mod extract;
 pub mod failover;
 mod keys;
@@ -23,7 +25,6 @@ mod listing;
 mod mark;
 mod originals;
 mod program;
-mod recipients;
 mod records;
 mod references;
 mod seed;
@@ -83,6 +84,8 @@ use crate::scheduler::{Requester, Reservation, Scheduler, SchedulerError};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
+/// One for each value of a byte.
+const COPY_LOCKS: usize = 256;
 /// Capacity of the digest cache.
 const DIGESTS_MAX: usize = 8;
 const PIXEL_DIGESTS_MAX: usize = 1024;
@@ -163,6 +166,9 @@ struct ServiceState {
     namesakes: Arc<Namesakes>,
     /// Held while a name is being erased.
     erasing: tokio::sync::Mutex<()>,
+    /// A request for an existing copy holds the lock that its image and its recipient select, so
+    /// that two such requests make one copy.
+    copy_locks: [tokio::sync::Mutex<()>; COPY_LOCKS],
     /// Recently received images and their digests. The key is the length of the file.
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
@@ -173,6 +179,7 @@ struct ServiceState {
 impl Service {
     /// Creates the service. Hashing a large default cover blocks for about 100 ms.
     pub fn new(deps: ServiceDeps) -> Self {
+        last_backup::update_metric(&deps.info.data_dir, &deps.metrics);
         let inner = ServiceState {
             pixel_digests: quick_cache::sync::Cache::new(PIXEL_DIGESTS_MAX),
             default_cover_sha256: Digest::sha256(&deps.default_cover),
@@ -182,6 +189,7 @@ impl Service {
             visitor_quota: Mutex::default(),
             namesakes: Arc::default(),
             erasing: tokio::sync::Mutex::default(),
+            copy_locks: std::array::from_fn(|_| tokio::sync::Mutex::default()),
             deps,
         };
         Self {

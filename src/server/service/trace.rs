@@ -1,16 +1,21 @@
 //! Traces a file to the copies from which it was made.
 
+use std::sync::Arc;
+
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::limits::{
     REFERENCE_FETCH_TIMEOUT, REFERENCES_FEW_MAX, REFERENCES_FEW_TIMEOUT,
 };
+use stegcluster_api::record::Recipient;
 use stegcluster_api::record::{ChainHead, WatermarkId};
 use stegcluster_api::trace::{SearchedOriginals, TraceResponse};
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
 use stegcluster_report::Report;
+use stegcluster_report::possible_recipients;
 use stegcluster_types::{Digest, Remedy, Warning};
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Query, Reference, SuspectImage, trace_with_references,
@@ -79,6 +84,12 @@ impl Service {
         let TraceRequest { image, consistency, .. } = request;
         originals
             .retain(|file| response.images.iter().any(|it| it.original_sha256 == file.marked_as));
+        let (namesakes, names) =
+            (Arc::clone(&self.inner.namesakes), possible_recipients(&response));
+        let find = move |ledger: &Ledger| {
+            names.iter().map(|name| namesakes.find(ledger, name)).flatten_ok().collect()
+        };
+        let recipients_in_titles: Vec<Recipient> = self.read(Consistency::Stale, find).await?;
         let mut infos = infos_of(&originals);
         infos.extend(info);
         let write = move |memory: Reservation| {
@@ -90,6 +101,7 @@ impl Service {
                     .map(|it| (it.marked_as, &**it.upload.file.bytes()))
                     .collect(),
                 response: &response,
+                recipients_in_titles: &recipients_in_titles,
                 is_stale: consistency == Consistency::Stale,
                 time_ms: clock::unix_ms(),
             };

@@ -1354,12 +1354,12 @@ describe("batches and formats", () => {
       const send = fetch;
       globalThis.fetch = async (url, init) => {
         if (url.includes("/api/v1/records/")) return Response.json({ mark: {} });
+        if (url.endsWith("/api/delivery/image")) return Response.json({ sha256: init.body.get("file").name[0].repeat(64), media_type: "image/jpeg", is_copy: false });
         if (!url.endsWith("/api/v1/mark")) return send(url, init);
         const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
         if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
         const image_b64 = btoa(`${request.name} for ${request.recipient}`);
-        const file_names = { plain: request.name, with_recipient: request.name.replace(".", `.${init.body.get("suffix")}.`) };
-        return Response.json({ image_b64, media_type: "image/jpeg", file_names, record: { id: request.id, mark: {} }, robustness: "strong", warnings: [] });
+        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id, mark: {} }, robustness: "strong", warnings: [] });
       };
     });
     await page.reload();
@@ -1385,8 +1385,8 @@ describe("batches and formats", () => {
       await textIs(page, "#mark-list", /^2 recipients, read as a table, with the names from “name”, and the addresses from “email”/);
       assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida <ida@example.org>", "=Ä1+1 <sum@example.org>"]);
       await assertAccessible(page, "a parsed list");
-      const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=Ä1+1,sum@example.org,a._Ä1+1.jpg,${requests[1].id},`];
-      assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `\ufeffrecipient,email,file,record,zip\r\n${rows.join("\r\n")}\r\n`);
+      const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id}`, `'=Ä1+1,sum@example.org,a._Ä1+1.jpg,${requests[1].id}`];
+      assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `\ufeffrecipient,email,file,record\n${rows.join("\n")}\n`);
       assert.deepEqual(requests.map(({ recipient }) => recipient), ["Weber, Ida <ida@example.org>", "=Ä1+1 <sum@example.org>"]);
     });
   });
@@ -1396,7 +1396,7 @@ describe("batches and formats", () => {
       page.setDefaultTimeout(90_000);
       await show(page, "mark");
       const before = await total();
-      const images = [{ ...png, name: "Grün_1.png" }, { name: "..\\grün_1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
+      const images = [{ ...png, name: "Grün_1.png" }, { name: "..\\grün_2.dat", mimeType: "application/octet-stream", buffer: COVER }];
       await page.setInputFiles("#mark-image input", [images[0], fakeImage("notes.jpg"), images[1]]);
       await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
@@ -1413,14 +1413,14 @@ describe("batches and formats", () => {
       assert.equal(await page.locator("#mark-copies li").count(), 2);
       const all = unzip((await download(page, "#mark-zip")).bytes);
       assert.deepEqual([...all.keys()], ["anna.zip", "李.zip", "manifest.csv"]);
-      assert.deepEqual([...unzip(all.get("李.zip")).keys()], ["Grün_1.png", "grün_1-2.png"]);
+      assert.deepEqual([...unzip(all.get("李.zip")).keys()], ["Grün_1.png", "grün_2.jpg"]);
       assert.deepEqual(unzip((await download(page, "#mark-copies li:nth-child(2) > button")).bytes), unzip(all.get("李.zip")));
       // The ledger must confirm each row of the manifest: this file is this recipient's copy.
-      const rows = all.get("manifest.csv").toString().trim().split("\r\n").slice(1);
+      const rows = all.get("manifest.csv").toString().trim().split("\n").slice(1);
       assert.equal(rows.length, 4);
-      for (const [recipient, , file, id, zip] of rows.map((row) => row.split(","))) {
+      for (const [recipient, , file, id] of rows.map((row) => row.split(","))) {
         const record = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records/${id}`)).json();
-        const copy = unzip(all.get(zip)).get(file.replace(`${recipient}/`, ""));
+        const copy = unzip(all.get(`${recipient}.zip`)).get(file.replace(`${recipient}/`, ""));
         assert.deepEqual([record.mark.for, record.stego_sha256], [recipient, createHash("sha256").update(copy).digest("hex")]);
       }
     });
@@ -1463,11 +1463,11 @@ describe("batches and formats", () => {
       assert.equal(unzip(all.get("bob.zip")).get("b.jpg").toString(), "b.jpg for bob");
       assert.ok(!(await asksBeforeUnload(page)));
 
+      await page.evaluate(() => localStorage.setItem("stegcluster.record.1", "an id of version 0.8.0"));
       await page.reload();
       await until("the old copies to be deleted", () => page.evaluate(async () => (await indexedDB.databases()).length === 0));
-      await fill("anna\nbob\ncarl", ["a.jpg", "b.jpg", "c.jpg"]);
-      await mark(page, /^Marked 9 of 9 copies/);
-      assert.equal(new Set(requests.map(({ id }) => id)).size, 9, "each copy has one record");
+      assert.equal(new Set(requests.map(({ id }) => id)).size, 9, "the stopped request is repeated with its id");
+      assert.deepEqual(await page.evaluate(() => Object.keys(localStorage).filter((name) => name.includes("record"))), []);
     });
   });
 
@@ -1514,6 +1514,7 @@ describe("batches and formats", () => {
       await textIs(page, "#mark-image", /2 files, 2 bytes/);
       await page.fill("#mark-names", "anna");
       const ids = [];
+      await page.route("**/api/delivery/image", (route) => route.fulfill({ json: { sha256: "0".repeat(64), media_type: "image/png", is_copy: false } }));
       await page.route("**/api/v1/mark", (route) => {
         ids.push(route.request().headers()["idempotency-key"]);
         return ids.length === 1 ? route.abort() : route.fulfill({ status: 403, json: { error: "wrong role", code: "forbidden" } });
@@ -1538,17 +1539,17 @@ describe("batches and formats", () => {
       });
       const before = await total();
       await page.setInputFiles("#mark-image input", png);
-      await page.fill("#mark-names", "anna");
+      await page.fill("#mark-names", "olga");
       await mark(page, /^Marked 1 of 1 copy\./);
-      assert.equal(await page.evaluate(() => fields), "for,anna suffix,anna path,photo.png");
+      assert.equal(await page.evaluate(() => fields), "for,olga title,photo.png");
       assert.ok(await page.isHidden("#mark-zip"));
       await page.click("#mark-form summary");
       await page.selectOption("#mark-format", "webp");
       await page.selectOption("#mark-background", "white");
       await page.selectOption("#mark-metadata", "all");
       await mark(page, /^Marked 1 of 1 copy\./);
-      assert.equal(await page.evaluate(() => fields), "for,anna suffix,anna path,photo.png format,webp background,white metadata,all");
-      assert.equal((await download(page, "#mark-copies li > button")).name, "photo.anna.webp");
+      assert.equal(await page.evaluate(() => fields), "for,olga title,photo.png format,webp background,white metadata,all");
+      assert.equal((await download(page, "#mark-copies li > button")).name, "photo.olga.webp");
       assert.equal(await total(), before + 2);
     });
   });
@@ -1566,7 +1567,7 @@ describe("batches and formats", () => {
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
       const responses = [
-        { ...marked, robustness: "strong", warnings: [{ code: "only_ledger", message: "make a backup" }, { code: "wrong_clock", message: "set the clock" }] },
+        { ...marked, robustness: "strong", warnings: [{ code: "wrong_clock", message: "set the clock" }] },
         { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] },
       ];
       await page.route("**/api/v1/mark", (route) => route.fulfill({ json: responses.shift() }));
@@ -1580,6 +1581,7 @@ describe("batches and formats", () => {
       await download(page, "#mark-copies li > button");
       await textIs(page, "#mark-photos .pill.good", /^marked$/);
 
+      await page.route("**/api/delivery/image", (route) => route.fulfill({ json: { sha256: "0".repeat(64), media_type: "image/png", is_copy: false } }));
       await page.setInputFiles("#mark-image input", heic);
       await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\.$/);
       await textIs(page, "#mark-copies", /weak watermark/);
@@ -1682,7 +1684,7 @@ describe("batches and formats", () => {
         zone.dispatchEvent(new DragEvent("drop", { dataTransfer }));
       });
       await textIs(page, "#trace-outcome .message.bad", /size of panorama\.tif is 2\d\d.*, and the limit is 1\d\d/);
-      assert.deepEqual(uploads, []);
+      assert.deepEqual(uploads, [`${cluster.url("n1")}/api/delivery/files`]);
     });
   });
 
@@ -1786,12 +1788,12 @@ describe("batches and formats", () => {
     });
   });
 
-  test("the page and the command give one folder the same paths and recipients", async () => {
+  test("the page and the command give one folder the same paths, copies and manifest", async () => {
     const folder = path.join(cluster.dir, "wedding");
     const out = path.join(cluster.dir, "delivery");
     const list = path.join(cluster.dir, "list.csv");
     const stegcluster = (...args) => execFileSync(process.env.STEGCLUSTER, [...args, "--servers", new URL(cluster.url("n1")).host], { stdio: "pipe" });
-    const files = { "Church/IMG_1.png": PNG_COVER, "Party: late/IMG_1.png": PNG_COVER, "no extension": PNG_COVER, "1.JPG": COVER, "1.NEF": "II*\0", "1.xmp": "<x/>" };
+    const files = { "Church/IMG_1.png": PNG_COVER, "Party: late/IMG_1.png": PNG_COVER, "no extension": PNG_COVER, "1.JPG": COVER, "1.NEF": "II*\0", "1.xmp": "<x/>", ".trashed-2.png": PNG_COVER };
     // With its extension, this name is too long for a file system.
     files["x".repeat(254)] = PNG_COVER;
     for (const [name, content] of Object.entries(files)) {
@@ -1802,32 +1804,34 @@ describe("batches and formats", () => {
     // This leaves a marked copy in the folder.
     stegcluster("mark", path.join(folder, "Church/IMG_1.png"), "--for", "tom");
     stegcluster("mark", "--recursive", folder, "--for-file", list, "--out", out);
-    const rows = (manifest) => String(manifest).trim().split(/\r?\n/).slice(1).map((row) => row.split(",").slice(0, 3).join()).sort();
+    const rows = (manifest) => String(manifest).split("\n").sort();
     const expected = rows(await readFile(path.join(out, "manifest.csv")));
-    assert.equal(expected.length, 5);
+    assert.equal(expected.length, 7);
 
     await withPage(cluster.url("n1"), {}, async (page) => {
       await page.waitForSelector("#view-mark:not([hidden])");
       await drop(page, "#mark-image", folder);
-      await textIs(page, "#mark-image .drop-name", /^6 files, .*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
+      await textIs(page, "#mark-image .drop-name", /^6 files, .*Skipped \.trashed-2\.png: hidden.*Skipped 1\.NEF: a RAW file\. Skipped 1\.xmp: not an image$/);
       await page.waitForFunction(() => [...document.querySelectorAll("#mark-photos img")].filter((image) => image.naturalWidth).length === 6);
       await page.setInputFiles("#mark-list-file", list);
       await textIs(page, "#mark-list", /^1 recipient/);
       await mark(page, /^Marked 5 of 5 copies/);
       assert.deepEqual(rows((await download(page, "#mark-manifest")).bytes), expected);
-      const paths = [...unzip((await download(page, "#mark-copies li > button")).bytes).keys()];
-      assert.deepEqual(paths.sort(), expected.map((row) => row.replace(/^[^/]*\//, "")));
+      const copies = unzip((await download(page, "#mark-copies li > button")).bytes);
+      assert.equal(copies.size, 5);
+      for (const [name, bytes] of copies) assert.ok((await readFile(path.join(out, "Anna Berg", name))).equals(bytes), name);
       const states = await texts(page, "#mark-photos .pill");
       assert.deepEqual(states.filter((state) => !/^(marked|weak)/.test(state)), ["skipped: a marked copy"]);
       await assertAccessible(page, "the thumbnails");
 
-      // The command needs one run for each of these folders. The page keeps their names.
+      // These folders keep their names, because their copies would collide.
       const folders = ["Church", "Party: late"].map((name) => path.join(folder, name));
-      assert.throws(() => stegcluster("mark", "--recursive", ...folders, "--for-file", list, "--out", `${out}-2`), /would both be/);
+      stegcluster("mark", "--recursive", ...folders, "--for-file", list, "--out", `${out}-2`);
       await drop(page, "#mark-image", ...folders);
       await textIs(page, "#mark-image .drop-name", /^3 files/);
       await mark(page, /^Marked 2 of 2 copies/);
       assert.deepEqual([...unzip((await download(page, "#mark-copies li > button")).bytes).keys()], ["Church/IMG_1.png", "Party: late/IMG_1.png"]);
+      assert.deepEqual(rows((await download(page, "#mark-manifest")).bytes), rows(await readFile(path.join(`${out}-2`, "manifest.csv"))));
 
       // The file dialog follows the same rule.
       await page.click("#mark-image .remove");

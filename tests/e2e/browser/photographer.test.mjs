@@ -13,6 +13,8 @@ const ASSETS = new URL("../../../assets/", import.meta.url);
 const JPEG = await readFile(new URL("dandelions.jpg", ASSETS));
 const PNG = await readFile(new URL("astronaut.png", ASSETS));
 const png = (name) => ({ name, mimeType: "image/png", buffer: PNG });
+/** Returns a photo with other pixels for each `number`. */
+const photo = (number) => execFileSync("jpegtran", ["-crop", `640x512+${16 * number}+0`], { input: JPEG });
 const jpeg = (name, buffer = JPEG) => ({ name, mimeType: "image/jpeg", buffer });
 
 after(close);
@@ -192,6 +194,77 @@ test("a removed photo leaves its batch finished, with the other downloads", asyn
   });
 });
 
+test("a recipient gets the same copy in a new browser, on another node", async (context) => {
+  const cluster = await Cluster.start(3);
+  context.after(() => cluster.stop());
+  await cluster.healthy("n1");
+  const copies = [];
+  for (const [node, names, image] of [["n1", "Tom\nIda", png("a.png")], ["n3", "Tom", png("renamed.png")]]) {
+    await withPage(`${cluster.url(node)}/#/mark`, {}, async (page) => {
+      await page.setInputFiles("#mark-image input", image);
+      await mark(page, names);
+      assert.equal((await page.textContent("#mark-summary")).includes("no new record"), node === "n3");
+      copies.push((await download(page, "#mark-copies li:first-child > button")).bytes);
+    });
+  }
+  assert.ok(copies[0].equals(copies[1]));
+  assert.equal((await records(cluster)).length, 2);
+});
+
+test("a new folder brings its list, and finished copies outlast the node", async (context) => {
+  await withNode(context, async (page, cluster) => {
+    await page.setInputFiles("#mark-image input", png("a.png"));
+    await mark(page, "Ida");
+    for (const [folder, list, name] of [["first", "list.csv", "Tom"], ["second", "second/list.csv", "Eva"]]) {
+      await fileIn(cluster, `${folder}/a.jpg`, photo(1));
+      await fileIn(cluster, `${folder}/b.jpg`, photo(2));
+      const beside = [await fileIn(cluster, list, `name,email\n${name},${name}@example.org\n`)].filter(() => folder === "first");
+      await drop(page, "#mark-image", path.join(cluster.dir, folder), ...beside);
+      await textIs(page, "#mark-list", new RegExp(`^1 recipient.*${name} <`));
+      if (folder === "first") await mark(page);
+    }
+    let requests = 0;
+    await page.route("**/api/v1/mark", async (route) => {
+      requests += 1;
+      if (requests > 1) await cluster.kill("n1");
+      await route.continue();
+    });
+    await page.click("#mark-form button[type=submit]");
+    await textIs(page, "#mark-summary", /^Marked 1 of 2 copies/);
+    await textIs(page, "#banner", /does not respond/);
+    await page.getByRole("button", { name: "Remove b.jpg" }).click();
+    assert.equal((await download(page, "#mark-copies li > button")).name, "Eva.zip");
+    await page.fill("#mark-names", "a stray key");
+    assert.match(String((await download(page, "#mark-manifest")).bytes), /Eva\/a\.jpg/);
+  });
+});
+
+test("a search ignores accents, and an erasure concerns nobody else", async (context) => {
+  await withNode(context, async (page, cluster) => {
+    stegcluster(cluster, "mark", await fileIn(cluster, "Café Zürich.jpg", photo(1)), "--for", "Zoë");
+    stegcluster(cluster, "mark", await fileIn(cluster, "Robertson tulips.jpg", photo(2)), "--for", "Zoë", "--for", "Robert");
+    await page.setInputFiles("#mark-image input", png("Florida.png"));
+    await mark(page, "Paul\nIda\nEva");
+    stegcluster(cluster, "backup", "create", "--out", path.join(cluster.dir, "backup.jsonl"));
+    await show(page, "records");
+    for (const [search, row] of [["cafe zurich", /ZoëCafé Zürich/], ["zoe tulips", /ZoëRobertson tulips/]]) {
+      await page.fill("#records-search", search);
+      await textIs(page, "#records-table tbody", row);
+      await textIs(page, "#records-total", /^1 of 6/);
+    }
+    await page.fill("#records-search", "");
+    await erase(page, "Ida");
+    await confirm(page);
+    await textIs(page, "#erasure-outcome", /^The name is erased/);
+    await textIs(page, "#backup", /A new backup is due.*stegcluster backup restore/s);
+    await page.waitForFunction(() => document.getElementById("mark-names").value === "Paul\nEva");
+    await erase(page, "Robert");
+    await confirm(page);
+    await textIs(page, "#erasure-outcome", /similar.*Robertson/);
+    assert.equal(await page.locator("#erasure-outcome button.erase").count(), 0);
+  });
+});
+
 test("a name is found without its accents, and its copies are counted", async (context) => {
   await withNode(context, async (page) => {
     await page.setInputFiles("#mark-image input", png("Jose Alvarez.png"));
@@ -209,13 +282,13 @@ test("a name is found without its accents, and its copies are counted", async (c
 
 test("images with one name are told apart", async (context) => {
   await withNode(context, async (page, cluster) => {
-    for (const [name, count] of [["day1/IMG_1.png", /^IMG_1/], ["day2/IMG_1.png", /^2 files/], ["day3/IMG_2.png", /^3 files/]]) {
-      await drop(page, "#mark-image", path.dirname(await fileIn(cluster, name, PNG)));
+    for (const [name, count, number] of [["day1/IMG_1.jpg", /^IMG_1/, 1], ["day2/IMG_1.jpg", /^2 files/, 2], ["day3/IMG_2.jpg", /^3 files/, 3]]) {
+      await drop(page, "#mark-image", path.dirname(await fileIn(cluster, name, photo(number))));
       await textIs(page, "#mark-image .drop-name", count);
     }
     await mark(page, "anna");
-    assert.deepEqual(await titles(cluster), ["IMG_2.png", "day1/IMG_1.png", "day2/IMG_1.png"]);
-    assert.match(String((await download(page, "#mark-manifest")).bytes), /anna\/day1\/IMG_1\.png.*anna\/day2\/IMG_1\.png.*anna\/day3\/IMG_2\.png/s);
+    assert.deepEqual(await titles(cluster), ["IMG_2.jpg", "day1/IMG_1.jpg", "day2/IMG_1.jpg"]);
+    assert.match(String((await download(page, "#mark-manifest")).bytes), /anna\/day1\/IMG_1\.jpg.*anna\/day2\/IMG_1\.jpg.*anna\/day3\/IMG_2\.jpg/s);
     // A browser does not reveal the folder of a single file.
     for (const image of [png("same"), jpeg("same")]) {
       await page.setInputFiles("#mark-image input", image);
@@ -256,7 +329,7 @@ test("drops add up, a list may land anywhere, and one photo can be removed", asy
       await chosen(names);
     }
     await page.getByRole("button", { name: "Remove c.png" }).click();
-    await drop(page, "#mark-image", await fileIn(cluster, "contract.pdf", "%PDF"));
+    await drop(page, "#mark-image", await fileIn(cluster, "contract.pdf", "%PDF-1.7"));
     await textIs(page, "#mark-image .drop-name", /^2 files.*Skipped contract\.pdf/);
 
     const rows = ["Anna Berg", "Tom Weber", "José Álvarez", "Ida Lind", "Eva Maria Hofmann"].map((name, index) => `${name},recipient.number.${index}@photo-agency.example.org`);

@@ -1,12 +1,15 @@
-//! Decides what `mark` does if a file already has the path of a copy. Does no I/O.
+//! Decides what `mark` does if a file already has the path of a copy.
 
 use std::path::Path;
 
-use stegcluster_api::codec::RecordView;
+use anyhow::Result;
+use stegcluster_api::codec::{Consistency, RecordView};
+use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::in_message;
-use stegcluster_api::record::{MarkOptions, Recipient, Watermark};
-use stegcluster_types::{Background, CopyFormat, Metadata};
+use stegcluster_api::limits::RECORDS_PAGE;
+use stegcluster_api::record::{MarkOptions, Recipient, Record, Watermark, in_message};
+use stegcluster_ops::client::Client;
+use stegcluster_types::{Background, CopyFormat, Digest, Metadata};
 
 use super::plan::CopyPath;
 use crate::files::EscapedPath as _;
@@ -15,8 +18,8 @@ use crate::output;
 /// The copy that the user asks for.
 pub struct WantedCopy<'a> {
     pub recipient: &'a Recipient,
-    /// True if the manifest has the record of the file at the copy's path.
-    pub is_listed: bool,
+    /// The address with which the manifest lists the file at the copy's path. It may be empty.
+    pub listed_address: Option<String>,
     pub format: CopyFormat,
     pub background: Option<Background>,
     pub metadata: Option<Metadata>,
@@ -68,6 +71,20 @@ pub enum Difference {
     UnknownMetadata,
 }
 
+/// Returns the record of the file with this digest, if it is a watermarked copy.
+pub fn record_of_copy(client: &Client, sha256: Digest) -> Result<Option<RecordView>> {
+    // One server has the records of the copies that it has made, and a stale read of them needs no
+    // quorum. Of several servers, another one may have made the copy. If a stale read misses a
+    // record, an existing target counts as unknown, and is neither kept nor overwritten. An input
+    // is marked, and the node then warns that it is a copy.
+    let has_one_server = client.servers().len() == 1;
+    let consistency = if has_one_server { Consistency::Stale } else { Consistency::Linearizable };
+    let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
+    let page = client.records(&filter, None, RECORDS_PAGE, consistency)?.value;
+    let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
+    Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
+}
+
 /// Returns true if [`judge`] would let any file at `target` be overwritten. The caller then need
 /// neither read that file nor look it up.
 pub fn overwrites_anything(target: &CopyPath, force: bool) -> bool {
@@ -102,12 +119,17 @@ fn compare_recipient(copy: &RecordView, wanted: &WantedCopy) -> Option<Differenc
     let mark = watermark(copy);
     let is_wanted = |recorded: &Recipient| {
         let is_same_address = match (recorded.address(), wanted.recipient.address()) {
-            (Some(recorded), Some(wanted)) => recorded.eq_ignore_ascii_case(wanted),
+            // The user may have corrected the address in the manifest.
+            (Some(recorded), Some(address)) => [Some(recorded), wanted.listed_address.as_deref()]
+                .into_iter()
+                .flatten()
+                .any(|known| known.eq_ignore_ascii_case(address)),
             (None, None) => true,
             // The manifest has the addresses of its copies, and is checked too.
-            (Some(_), None) | (None, Some(_)) => wanted.is_listed,
+            (Some(_), None) | (None, Some(_)) => wanted.listed_address.is_some(),
         };
-        is_same_address && recorded.name() == wanted.recipient.name()
+        recorded.is_same(wanted.recipient)
+            || is_same_address && recorded.name() == wanted.recipient.name()
     };
     if mark.recipient.as_ref().is_some_and(is_wanted) {
         return None;
@@ -194,7 +216,7 @@ mod tests {
         let recipient = &"anna".parse().unwrap();
         let wanted = WantedCopy {
             recipient,
-            is_listed: false,
+            listed_address: None,
             format: CopyFormat::Auto,
             background: None,
             metadata,
@@ -227,16 +249,22 @@ mod tests {
 
     #[test]
     fn copy_of_a_namesake_is_not_kept() {
-        for (recorded, is_listed, is_kept) in [
-            ("Tom <A@x.org>", false, true),
-            ("Tom <b@x.org>", true, false),
-            ("Tom", true, true),
-            ("Tom", false, false),
+        for (recorded, listed, is_kept) in [
+            ("Tom <A@x.org>", None, true),
+            ("Tom <b@x.org>", Some("b@x.org"), false),
+            ("Tom <b@x.org>", Some("a@x.org"), true),
+            ("Tom", Some(""), true),
+            ("Tom", None, false),
         ] {
             let recipient = &"Tom <a@x.org>".parse().unwrap();
             let format = CopyFormat::Auto;
-            let wanted =
-                WantedCopy { recipient, is_listed, format, background: None, metadata: None };
+            let wanted = WantedCopy {
+                recipient,
+                listed_address: listed.map(str::to_owned),
+                format,
+                background: None,
+                metadata: None,
+            };
             let action = judge(Existing::CopyOfThisImage(copy(recorded, None)), &wanted, false);
             assert_eq!(matches!(action, CopyAction::Keep(_)), is_kept, "{recorded}");
         }
@@ -255,8 +283,7 @@ mod tests {
         }
         assert_eq!(judge_for_anna(Existing::Input, None, true), CopyAction::Block(Conflict::Input));
 
-        let target =
-            |is_input| CopyPath { path: "a.jpg".into(), media_type: "image/jpeg", is_input };
+        let target = |is_input| CopyPath { path: "a.jpg".into(), is_input };
         assert!(overwrites_anything(&target(false), true));
         assert!(!overwrites_anything(&target(true), true));
         assert!(!overwrites_anything(&target(false), false));

@@ -17,14 +17,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::in_message;
-use stegcluster_delivery::file_name::MANIFEST_NAME;
+use stegcluster_api::record::{Recipient, folded, in_message};
+use stegcluster_delivery::file_name::{MANIFEST_NAME, SafeName};
+use stegcluster_delivery::manifest::{self, ManifestError, Row, Table};
 use stegcluster_delivery::recipients::ListedRecipient;
 use stegcluster_platform::draft::PRIVATE_MODE;
 use stegcluster_platform::rt::sleep_blocking;
 
-use super::manifest_file::{self, ForeignFile, Row, Table};
-use crate::files::EscapedPath as _;
+use crate::files::{self, EscapedPath as _};
 use crate::output::destination::Destination;
 use crate::{interrupt, output};
 
@@ -39,6 +39,8 @@ pub struct Manifest {
     row_by_file: HashMap<String, usize>,
     /// The index of each row of an earlier run, by its record.
     row_by_record: HashMap<String, usize>,
+    /// The indexes of the rows of earlier runs, by their [`folded`] name.
+    rows_by_name: HashMap<String, Vec<usize>>,
     /// The paths of earlier runs, by their lower case.
     spellings: HashMap<String, Vec<String>>,
     /// The indexes of the rows of earlier runs, by their [`simplified`] path.
@@ -74,7 +76,7 @@ impl Manifest {
         // A pipe would block a reader.
         let is_usable = path.is_file() || !path.exists();
         ensure!(is_usable, "{} is not a regular file; rename or delete it", path.escaped());
-        Self::new(dir, Table::read(&path)?, lock)
+        Self::new(dir, read_table(&path)?, lock)
     }
 
     /// Like [`Self::open`], but returns `None` unless `dir` has a manifest of ours that lists one of
@@ -88,8 +90,10 @@ impl Manifest {
             return Ok(None);
         }
         let lock = lock(dir)?;
-        let table = match Table::read(&path) {
-            Err(error) if error.is::<ForeignFile>() => return Ok(None),
+        let table = match read_table(&path) {
+            Err(error) if matches!(error.downcast_ref(), Some(ManifestError::Foreign)) => {
+                return Ok(None);
+            }
             table => table?,
         };
         let files: BTreeSet<&str> = table.rows.iter().map(|row| row.file.as_str()).collect();
@@ -113,6 +117,7 @@ impl Manifest {
             dir: dir.to_owned(),
             row_by_file: index(|row| &row.file),
             row_by_record: index(|row| &row.record),
+            rows_by_name: rows.iter().map(|row| folded(row.name())).zip(0..).into_group_map(),
             spellings: rows
                 .iter()
                 .map(|row| row.file.clone())
@@ -138,9 +143,42 @@ impl Manifest {
         self.dir.join(MANIFEST_NAME)
     }
 
-    /// Returns true if an earlier run has listed the copy with this `record`.
-    pub fn has_record(&self, record: &RecordId) -> bool {
-        self.row_by_record.contains_key(record.as_str())
+    /// Returns the address, which may be empty, with which an earlier run has listed `record`.
+    pub fn address_of(&self, record: &RecordId) -> Option<String> {
+        Some(self.table.rows[*self.row_by_record.get(record.as_str())?].email.clone())
+    }
+
+    /// Returns the record that an earlier run has listed at `path`, with the address of `to`.
+    pub fn record_at(&self, to: &Recipient, path: &Path) -> Option<RecordId> {
+        let row = &self.table.rows[*self.row_by_file.get(&relative(&self.dir, path))?];
+        row.email.eq_ignore_ascii_case(to.address()?).then(|| row.record.parse().ok())?
+    }
+
+    /// Returns the record of an earlier copy that is listed with the name and the address of `to`.
+    pub fn record_for(&self, to: &Recipient) -> Option<RecordId> {
+        let indexes = self.rows_by_name.get(&folded(to.name()))?;
+        let mut rows = indexes.iter().map(|&index| &self.table.rows[index]);
+        let address = to.address()?;
+        rows.find(|row| row.email.eq_ignore_ascii_case(address) && self.has_copy(row))?
+            .record
+            .parse()
+            .ok()
+    }
+
+    /// Returns the number of copies that are listed under a second path.
+    pub fn duplicates(&self) -> usize {
+        let listed = self.table.rows.iter().filter(|row| !row.file.is_empty());
+        let repeated = listed.into_group_map_by(|row| &row.record).into_values();
+        let present = |rows: &Vec<&Row>| rows.iter().filter(|row| self.has_copy(row)).count();
+        repeated.filter(|rows| rows.len() > 1 && present(rows) > 1).count()
+    }
+
+    /// Returns the addresses of the earlier copies for the name of `to` that are at this `place`.
+    pub fn addresses_at(&self, to: &ListedRecipient, place: &SafeName) -> Vec<String> {
+        let indexes = self.rows_by_name.get(&folded(to.recipient.name())).into_iter().flatten();
+        let rows = indexes.map(|&index| &self.table.rows[index]);
+        let rows = rows.filter(|row| !row.email.is_empty() && place.is_in(&row.file));
+        rows.filter(|row| self.has_copy(row)).map(|row| row.email.clone()).unique().collect()
     }
 
     /// Returns the listed copy for `to` whose path lacks only the combining marks of `path`, unless
@@ -155,7 +193,8 @@ impl Manifest {
                 .all(|(old, new)| old == new || to.name.contains(new) && old == '_')
         };
         let mut rows = indexes.iter().map(|&index| &self.table.rows[index]);
-        let row = rows.find(|row| row.recipient == to.name && lacks_only_marks(&row.file))?;
+        let row =
+            rows.find(|row| row.name() == to.recipient.name() && lacks_only_marks(&row.file))?;
         (!path.exists() && self.has_copy(row)).then(|| self.dir.join(&row.file))
     }
 
@@ -177,13 +216,18 @@ impl Manifest {
     }
 
     /// Checks that the copy with this `record` is not listed with another address. A killed run may
-    /// have left its row without a file, so that [`Self::check_addresses`] cannot know.
-    pub fn check_owner(&self, recipient: &ListedRecipient, record: &RecordId) -> Result<()> {
-        let row = self.row_by_record.get(record.as_str()).map(|&index| &self.table.rows[index]);
-        match row.filter(|row| !row.email.is_empty()).zip(recipient.email.as_ref()) {
-            Some((row, new)) => self.check_address(row, new),
-            None => Ok(()),
-        }
+    /// have left its row without a file, so that [`Self::addresses_at`] cannot know.
+    pub fn check_owner(&self, to: &ListedRecipient, record: &RecordId) -> Result<()> {
+        let listed = self.address_of(record).filter(|address| !address.is_empty());
+        let Some((listed, new)) = listed.zip(to.email.as_ref()) else { return Ok(()) };
+        ensure!(
+            listed.eq_ignore_ascii_case(new),
+            "{} lists the copy for {} with the address {listed}, not {new}; if that is one person, \
+             correct the address there",
+            self.path().escaped(),
+            in_message(&to.recipient.name())
+        );
+        Ok(())
     }
 
     /// Lists the copy at `path`, which begins with the manifest's directory.
@@ -198,15 +242,13 @@ impl Manifest {
         let own = at_path.filter(has_record).or_else(by_record);
         let replaced = at_path.filter(|index| !self.without_copy.contains(index));
         let earlier = own.or(replaced).map(|index| &self.table.rows[index]);
-        let namesake = earlier.filter(|row| row.recipient == recipient.name.as_str());
+        let namesake = earlier.filter(|row| row.name() == recipient.recipient.name());
         let known_email = || Some(namesake?.email.clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
         let row = Row {
-            recipient: recipient.name.clone(),
             email,
-            file: file.clone(),
-            record: record.to_string(),
             added: own.map(|index| self.table.rows[index].added.clone()).unwrap_or_default(),
+            ..Row::new(recipient, &file, record.as_str())
         };
         if own.is_none() || own != at_path {
             self.unlist(&file);
@@ -302,7 +344,7 @@ impl Manifest {
         let append = || -> Result<()> {
             let mut file = File::options().append(true).open(self.path())?;
             let old_bytes = file.metadata()?.len();
-            manifest_file::check_size(old_bytes + lines.len() as u64)?;
+            manifest::check_size(old_bytes + lines.len() as u64)?;
             let written = file.write_all(&lines).and_then(|()| file.sync_data());
             Ok(written.inspect_err(|_| drop(file.set_len(old_bytes)))?)
         };
@@ -314,54 +356,47 @@ impl Manifest {
         !row.file.is_empty() && self.dir.join(&row.file).exists()
     }
 
-    /// Checks that no recipient would inherit the copies of a namesake, or get a second set.
+    /// Checks that no address would get a second set of copies.
     ///
     /// # Errors
-    /// A name is listed with another address, or an address only with another name.
-    pub fn check_addresses(&self, recipients: &[ListedRecipient]) -> Result<()> {
-        let addressed = || recipients.iter().filter_map(|it| Some((&it.name, it.email.as_ref()?)));
-        let emails: BTreeMap<String, &String> =
-            addressed().map(|(name, email)| (name.to_lowercase(), email)).collect();
-        let names: BTreeMap<String, &String> =
-            addressed().map(|(name, email)| (email.to_lowercase(), name)).collect();
-        let path = self.path().escaped();
-        let rows = self.table.rows.iter().filter(|row| !row.email.is_empty() && self.has_copy(row));
-        for row @ Row { recipient: name, email, .. } in rows {
-            match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
-                (Some(new), _) => self.check_address(row, new)?,
-                (None, Some(new)) => {
-                    let [name, email, new] = [name, email, new].map(|it| in_message(it));
-                    bail!(
-                        "{path} lists {email} as {name}, not as {new}, so this address would get its \
-                     copies twice; change the name in your list back to {name}, and give any \
-                     namesake another name. To use {new} instead, first delete the files that \
-                     were made for {name}"
-                    )
-                }
-                (None, None) => {}
+    /// An address is listed with a name that `recipients` do not have.
+    pub fn check_names(&self, recipients: &[ListedRecipient]) -> Result<()> {
+        let names: BTreeSet<String> =
+            recipients.iter().map(|it| folded(it.recipient.name())).collect();
+        let addressed = recipients.iter().filter_map(|it| Some((folded(it.email.as_ref()?), it)));
+        let by_address: BTreeMap<String, &ListedRecipient> = addressed.collect();
+        for row in self.table.rows.iter().filter(|row| !names.contains(&folded(row.name()))) {
+            if let Some(to) = by_address.get(&folded(&row.email))
+                && self.has_copy(row)
+            {
+                let [name, new] = [row.name(), to.recipient.name()].map(|it| in_message(&it));
+                bail!(
+                    "{} lists {} as {name}, not as {new}, so this address would get its copies \
+                     twice; change the name in your list back. To use the new one, first delete \
+                     the files that were made for {name}",
+                    self.path().escaped(),
+                    row.email
+                );
             }
         }
         Ok(())
     }
 
-    fn check_address(&self, Row { recipient: name, email, .. }: &Row, new: &str) -> Result<()> {
-        let path = self.path().escaped();
-        let name = in_message(name);
-        ensure!(
-            new.eq_ignore_ascii_case(email),
-            "{path} lists {name} with the address {email}, not {new}; if these are two people, \
-             give the new person a different name in your list. If the address has changed, \
-             correct it in {path}"
-        );
-        Ok(())
-    }
-
     /// Returns the names that are not among `recipients`, and whose copies are in the directory.
     pub fn other_names(&self, recipients: &[ListedRecipient]) -> Vec<&str> {
-        let current: BTreeSet<&str> = recipients.iter().map(|it| it.name.as_str()).collect();
-        let others = self.table.rows.iter().filter(|row| !current.contains(&*row.recipient));
-        others.filter(|row| self.has_copy(row)).map(|row| &*row.recipient).unique().collect()
+        let current: BTreeSet<&str> = recipients.iter().map(|it| it.recipient.name()).collect();
+        let others = self.table.rows.iter().filter(|row| !current.contains(row.name()));
+        others.filter(|row| self.has_copy(row)).map(Row::name).unique().collect()
     }
+}
+
+/// Returns no rows if the file at `path` is missing or blank.
+fn read_table(path: &Path) -> Result<Table> {
+    if !path.exists() {
+        return Ok(Table::default());
+    }
+    Table::parse(&files::read_text(path, manifest::BYTES_MAX)?)
+        .with_context(|| format!("{} is no manifest; correct or rename that file", path.escaped()))
 }
 
 fn relative(dir: &Path, path: &Path) -> String {

@@ -1,18 +1,17 @@
 //! `stegcluster mark`: creates a watermarked copy of an image for each recipient.
 //!
-//! `plan` decides the path of every copy. Each image is then one job of a batch, which makes the
-//! copies that are missing, and lists them in a `manifest`. `existing` decides what happens if a
-//! file already has a copy's path.
+//! `plan` and `places` decide the path of every copy. Each image is then one job of a batch, which
+//! fetches the copies that are missing, and lists them in a `manifest`. `existing` decides what
+//! happens if a file already has a copy's path.
 
 mod existing;
 mod manifest;
-mod manifest_file;
+mod places;
 mod plan;
-mod titles;
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
@@ -21,15 +20,16 @@ use itertools::Itertools as _;
 use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
-use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::ident::counted;
-use stegcluster_api::limits::{FILES_BYTES_MAX, RECORDS_PAGE};
+use stegcluster_api::ident::{RecordId, counted};
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::in_message;
 use stegcluster_api::record::{Recipient, Record, Title};
+use stegcluster_delivery::paths::{Layout, Original};
 use stegcluster_delivery::recipients::{
     LIST_BYTES_MAX, ListFormat, ListedRecipient, RecipientList,
 };
+use stegcluster_delivery::selection::has_image_extension;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
@@ -38,13 +38,14 @@ use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 use stegcluster_watermark::CopyOptions;
 
-use self::existing::{Conflict, CopyAction, Existing, WantedCopy};
+use self::existing::{Conflict, CopyAction, Existing, WantedCopy, record_of_copy};
 use self::manifest::Manifest;
-use self::plan::{CopyPath, Delivery, ImageContent, ImagePlan, Layout};
-use super::batch::{Batch, Job, Messages, Processed};
+use self::places::Manifests;
+use self::plan::{CopyPath, Delivery, ImageContent, ImageJob, ImagePlan};
+use super::batch::{Batch, Messages, Processed, Scope};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
-use crate::flags::servers::{ServersArgs, watermark_client};
+use crate::flags::servers::{ServersArgs, connection_flags, watermark_client};
 use crate::on_demand::InitArgs;
 use crate::output;
 use crate::output::destination::Destination;
@@ -71,9 +72,12 @@ const EARLIER_METADATA: &str = "its metadata has changed, and the copies of an e
 /// An animation, or a file with several pages, is refused, because its copy would lack a part.
 ///
 /// If `mark` makes directories for the recipients, or if you use --for-file, it also writes
-/// manifest.csv. That file lists each copy with its recipient, email address and record. Repeating
-/// a command makes only the missing copies. If two copies would get the same path, the command
-/// makes no copies at all.
+/// manifest.csv. That file lists each copy with its recipient, email address and record. If two
+/// copies would get the same path, the command makes no copies at all.
+///
+/// A recipient who has a copy of an image, with the same options, gets that copy again, and the
+/// ledger gets no new record. In a directory, `mark` skips hidden files, and the trash, versions and
+/// thumbnails of other programs.
 ///
 /// Your images go only to your own node on this machine, to nodes that you have named (as with
 /// --servers), and to nodes that use HTTPS. To use a node on another machine, you normally need a
@@ -134,7 +138,7 @@ pub struct MarkArgs {
     /// [default: no-location]
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
-    /// Make all copies again, and overwrite existing files
+    /// Make new copies, also for recipients who have one, and overwrite existing files
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]
@@ -155,6 +159,8 @@ struct ExistingOutput<'a> {
 struct Source<'a> {
     path: &'a Path,
     title: Option<Title>,
+    /// The media type that the extensions of its copies promise.
+    media_type: String,
     bytes: Vec<u8>,
     sha256: Digest,
     /// This is computed only if a copy was made from a file with another SHA-256.
@@ -213,17 +219,19 @@ struct Marker<'a> {
     args: &'a MarkArgs,
     client: &'a Client,
     delivery: &'a Delivery<'a>,
-    /// Maps each directory with a manifest to that manifest.
-    manifests: BTreeMap<PathBuf, Mutex<Manifest>>,
+    manifests: Manifests,
     counts: Mutex<CopyCounts>,
 }
 
 /// The copies of one run.
 #[derive(Clone, Copy, Default)]
 struct CopyCounts {
-    written: usize,
-    /// How many of the written copies have a weak watermark.
+    /// The copies with a new record.
+    new: usize,
+    /// How many of those have a weak watermark.
     weak: usize,
+    /// The copies that their recipients had already, and that were written again.
+    existing: usize,
     /// The copies that an earlier run made.
     kept: usize,
     /// How many of the kept copies have a record without options.
@@ -239,12 +247,13 @@ struct CopyCounts {
 pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
-    let mut batch = Batch::new(&args.images, args.recursive, args.json);
+    let scope = Scope { is_recursive: args.recursive, has_unseen: false };
+    let mut batch = Batch::new(&args.images, scope, args.json);
     batch.skip_raw_twins();
     let MarkArgs { format, background, metadata, .. } = *args;
-    let delivery = Delivery {
-        recipients: &recipients,
+    let mut delivery = Delivery {
         layout: prepare_layout(args, &batch, recipients.len())?,
+        recipients,
         out: args.out.as_deref(),
         options: CopyOptions {
             format,
@@ -262,10 +271,12 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
         }
         return Ok(finish(batch, 0, CopyCounts::default()));
     }
-    let manifests = open_manifests(args, &delivery, &jobs)?;
-    use_listed_paths(&mut jobs, &recipients, &manifests);
     let cluster = args.servers.ledger_cluster_or_new(args.init)?;
     let client = watermark_client(&cluster)?;
+    places::rename_copies_of_copies(&mut jobs, &delivery, &client)?;
+    let manifests = open_manifests(args, &delivery, &jobs)?;
+    places::separate_namesakes(&mut jobs, &mut delivery, &manifests, &client)?;
+    places::use_listed_paths(&mut jobs, &delivery, &manifests);
     for (root, manifest) in &manifests {
         let is_replaced = |path: &&Path| args.force || !path.exists();
         manifest.lock().withhold(targets_in(root, &jobs).filter(is_replaced))?;
@@ -277,28 +288,51 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     let counts = *marker.counts.lock();
     marker.manifests.values().try_for_each(|manifest| manifest.lock().finish())?;
     marker.print_notes(counts);
-    Ok(finish(batch, marked, counts))
+    let code = finish(batch, marked, counts);
+    if marked > 0 && cluster.best().is_some_and(|status| status.nodes.len() == 1) {
+        remind_of_backup(&client);
+    }
+    Ok(code)
+}
+
+/// Says in one line how many copies only the disk of a single node has.
+fn remind_of_backup(client: &Client) {
+    // The copies are made, so a node that has just stopped is no error.
+    let Ok(last) = client.last_backup() else { return };
+    if last.value.newer_copies > 0 {
+        let copies = counted(last.value.newer_copies, "copy");
+        let flags = connection_flags();
+        let time = std::time::UNIX_EPOCH + Duration::from_millis(clock::unix_ms());
+        let time = humantime::format_rfc3339_seconds(time).to_string().replace(['-', ':'], "");
+        output::eprint(&format!(
+            "{copies} in no backup: stegcluster backup create -o {time}.jsonl{flags}"
+        ));
+    }
 }
 
 /// Prints the summary of a run that has `marked` this many images, and returns its exit code.
 fn finish(batch: Batch, marked: usize, counts: CopyCounts) -> exit::Code {
-    let copies = counted(counts.written, "copy");
-    let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
+    let copies = counted(counts.new, "copy");
+    let existing = match counts.existing {
+        0 => String::new(),
+        count => format!(", {count} existing"),
+    };
+    let code = batch.finish(&format!("{marked} marked ({copies}, {} weak{existing})", counts.weak));
     exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK })
 }
 
 /// Chooses the layout, and checks that `--out` can take it.
-fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> Result<Layout> {
+fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> Result<Option<Layout>> {
     match &args.out {
         Some(out) if is_stdio(out) => {
             let is_single = !batch.is_several() && recipients == 1;
             ensure!(is_single, "--out - takes only one copy; name a directory");
             // Reject a terminal before any node is asked.
             Destination::open_binary(out, args.force)?;
-            return Ok(Layout::Stdout);
+            return Ok(None);
         }
         Some(out) => {
-            let is_file_name = !out.is_dir() && files::has_image_extension(out);
+            let is_file_name = !out.is_dir() && has_image_extension(out);
             ensure!(!is_file_name, "--out takes a directory, not {}", out.escaped());
             files::create_dir(out)?;
         }
@@ -306,73 +340,63 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> Result<L
     }
     // A list may grow, and its earlier copies must then stay where they are.
     let is_delivery = args.out.is_some() || args.for_file.is_some() || recipients > 1;
-    Ok(if batch.is_several() && is_delivery { Layout::ByRecipient } else { Layout::Flat })
+    Ok(Some(if batch.is_several() && is_delivery { Layout::ByRecipient } else { Layout::Flat }))
 }
 
 /// Opens the manifest of each directory that gets copies, if this run needs one there.
-fn open_manifests(
-    args: &MarkArgs,
-    delivery: &Delivery,
-    jobs: &[Job<Result<ImagePlan>>],
-) -> Result<BTreeMap<PathBuf, Mutex<Manifest>>> {
-    let roots = jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.root).unique();
-    let mut manifests = BTreeMap::new();
+fn open_manifests(args: &MarkArgs, delivery: &Delivery, jobs: &[ImageJob]) -> Result<Manifests> {
+    let roots =
+        jobs.iter().flat_map(|job| &job.input).map(|plan| &plan.original.destination).unique();
+    let mut manifests = Manifests::new();
     // All runs take their locks in the same order, so none waits for another in a cycle.
     for root in roots.sorted_by_key(|root| plan::resolved(root)) {
         let manifest = match delivery.layout {
-            Layout::Stdout => None,
+            None => None,
             // A manifest of an earlier run must not list a path that gets another copy.
-            Layout::Flat if args.for_file.is_none() => {
+            Some(Layout::Flat) if args.for_file.is_none() => {
                 Manifest::open_if_it_lists(root, targets_in(root, jobs))?
             }
-            Layout::Flat | Layout::ByRecipient => Some(Manifest::open(root)?),
+            Some(_) => Some(Manifest::open(root)?),
         };
         let Some(manifest) = manifest else { continue };
-        manifest.check_addresses(delivery.recipients)?;
+        manifest.check_names(&delivery.recipients)?;
         manifests.insert(root.clone(), Mutex::new(manifest));
     }
     Ok(manifests)
 }
 
-/// Gives each copy that exists the path under which its manifest lists it.
-fn use_listed_paths(
-    jobs: &mut [Job<Result<ImagePlan>>],
-    recipients: &[ListedRecipient],
-    manifests: &BTreeMap<PathBuf, Mutex<Manifest>>,
-) {
-    for plan in jobs.iter_mut().flat_map(|job| &mut job.input) {
-        let Some(manifest) = manifests.get(&plan.root).map(Mutex::lock) else { continue };
-        for (to, target) in recipients.iter().zip(&mut plan.targets) {
-            if let Some(listed) = manifest.simpler_path(to, &target.path) {
-                target.path = listed;
-            }
-        }
-    }
-}
-
 /// Returns the paths of the copies that belong into the manifest of `root`.
-fn targets_in<'a>(
-    root: &'a Path,
-    jobs: &'a [Job<Result<ImagePlan>>],
-) -> impl Iterator<Item = &'a Path> {
-    let plans = jobs.iter().flat_map(|job| &job.input).filter(move |plan| plan.root == root);
+fn targets_in<'a>(root: &'a Path, jobs: &'a [ImageJob]) -> impl Iterator<Item = &'a Path> {
+    let plans = jobs
+        .iter()
+        .flat_map(|job| &job.input)
+        .filter(move |plan| plan.original.destination == root);
     plans.flat_map(|plan| &plan.targets).map(|target| target.path.as_path())
 }
 
 impl Marker<'_> {
     /// Makes the missing copies of one image. Lists those that exist, also after an error.
     fn mark(&self, path: &Path, plan: ImagePlan, messages: &mut Messages) -> Result<Processed<()>> {
-        let ImagePlan { root, content, title, may_be_copy, targets } = plan;
+        let ImagePlan { original, content, title, may_be_copy, targets } = plan;
+        let Original { destination: root, media_type, .. } = original;
         let bytes = match content {
             ImageContent::Piped(bytes) => bytes,
             ImageContent::OnDisk => files::read_image(path, FILES_BYTES_MAX)?,
         };
         let sha256 = Digest::sha256(&bytes);
-        if may_be_copy && self.record_of_copy(sha256)?.is_some() {
+        if may_be_copy && record_of_copy(self.client, sha256)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
         }
         let session = self.client.session();
-        let source = Source { path, title, bytes, sha256, pixel_digest: OnceCell::new(), session };
+        let source = Source {
+            path,
+            title,
+            media_type,
+            bytes,
+            sha256,
+            pixel_digest: OnceCell::new(),
+            session,
+        };
         let mut outcomes = Vec::new();
         let result = self.delivery.recipients.iter().zip(&targets).try_for_each(|(to, target)| {
             outcomes.push(self.provide_copy(&source, &to.recipient, &root, target)?);
@@ -396,7 +420,7 @@ impl Marker<'_> {
             self.list_copies(&mut manifest, &targets, &outcomes);
             manifest.save()?;
         }
-        let mut errors = itertools::izip!(self.delivery.recipients, &targets, &outcomes)
+        let mut errors = itertools::izip!(&self.delivery.recipients, &targets, &outcomes)
             .filter_map(|(to, target, outcome)| outcome.problem(&target.path, &to.recipient))
             .collect_vec();
         if let Err(error) = result {
@@ -430,14 +454,14 @@ impl Marker<'_> {
             CopyAction::Write
         } else {
             let existing = self.inspect(source, target)?;
-            let is_listed = match (&existing, self.manifests.get(root)) {
+            let listed_address = match (&existing, self.manifests.get(root)) {
                 (
                     Existing::CopyOfThisImage(view) | Existing::CopyOfOtherImage(view),
                     Some(manifest),
-                ) => manifest.lock().has_record(&view.record.id),
-                _ => false,
+                ) => manifest.lock().address_of(&view.record.id),
+                _ => None,
             };
-            let wanted = WantedCopy { recipient: to, is_listed, format, background, metadata };
+            let wanted = WantedCopy { recipient: to, listed_address, format, background, metadata };
             existing::judge(existing, &wanted, force)
         };
         match action {
@@ -447,7 +471,11 @@ impl Marker<'_> {
             CopyAction::Write => {
                 let opened = Destination::open(&target.path, force);
                 match opened.and_then(|destination| destination.prepare().map(|()| destination)) {
-                    Ok(destination) => self.write_copy(source, to, target, &destination),
+                    Ok(destination) => {
+                        let manifest = self.manifests.get(root);
+                        let listed = manifest.and_then(|it| it.lock().record_at(to, &target.path));
+                        self.write_copy(source, to, listed.as_ref(), &destination)
+                    }
                     Err(error) => Ok(CopyOutcome::Unwritable(error)),
                 }
             }
@@ -460,7 +488,7 @@ impl Marker<'_> {
             return Ok(Existing::Nothing);
         }
         let sha256 = Digest::sha256(&read(&target.path, DECODE_BYTES_MAX)?);
-        Ok(match self.record_of_copy(sha256)?.map(Box::new) {
+        Ok(match record_of_copy(self.client, sha256)?.map(Box::new) {
             Some(view) if source.is_original_of(&view.record) => Existing::CopyOfThisImage(view),
             Some(view) => Existing::CopyOfOtherImage(view),
             None if target.is_input => Existing::Input,
@@ -469,33 +497,26 @@ impl Marker<'_> {
         })
     }
 
-    /// Returns the record of the file with this digest, if it is a watermarked copy.
-    fn record_of_copy(&self, sha256: Digest) -> Result<Option<RecordView>> {
-        // One server has the records of the copies that it has made, and a stale read of them needs no
-        // quorum. Of several servers, another one may have made the copy. If a stale read misses a
-        // record, an existing target counts as unknown, and is neither kept nor overwritten. An input
-        // is marked, and the node then warns that it is a copy.
-        let has_one_server = self.client.servers().len() == 1;
-        let consistency =
-            if has_one_server { Consistency::Stale } else { Consistency::Linearizable };
-        let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
-        let page = self.client.records(&filter, None, RECORDS_PAGE, consistency)?.value;
-        let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
-        Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
-    }
-
-    /// Requests a copy, and writes it to `destination`, which stands for `target`.
+    /// Requests a copy, and writes it to `destination`.
     fn write_copy(
         &self,
         source: &Source,
         recipient: &Recipient,
-        target: &CopyPath,
+        listed: Option<&RecordId>,
         destination: &Destination,
     ) -> Result<CopyOutcome> {
-        let MarkArgs { format, background, metadata, .. } = *self.args;
+        let MarkArgs { format, background, metadata, force, .. } = *self.args;
         let title = self.args.title.as_ref().or(source.title.as_ref());
-        let request =
-            MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
+        let request = MarkRequest {
+            image: &source.bytes,
+            recipient,
+            title,
+            format,
+            background,
+            metadata,
+            wants_existing: !force,
+            listed,
+        };
         let send_with_new_id = || source.session.mark(&clock::uuid_v7().into(), &request);
         // After a lost response, the client repeats the request on another node, with the same id. A
         // node of another version may be unable to make the same bytes. It then reports a conflict,
@@ -513,10 +534,10 @@ impl Marker<'_> {
         };
         let mut response = response?.value;
         ensure!(
-            response.media_type == target.media_type,
+            response.media_type == source.media_type,
             "the node made {} instead of {}; choose one with --format",
             response.media_type,
-            target.media_type
+            source.media_type
         );
         let copy = STANDARD.decode(std::mem::take(&mut response.image_b64));
         destination.write(&copy.context("the response is not valid base64")?)?;
@@ -524,7 +545,8 @@ impl Marker<'_> {
     }
 
     fn list_copies(&self, manifest: &mut Manifest, targets: &[CopyPath], outcomes: &[CopyOutcome]) {
-        for (to, target, outcome) in itertools::izip!(self.delivery.recipients, targets, outcomes) {
+        for (to, target, outcome) in itertools::izip!(&self.delivery.recipients, targets, outcomes)
+        {
             let path = &target.path;
             match outcome {
                 CopyOutcome::Written(new) => manifest.insert(to, path, &new.record.record.id),
@@ -570,10 +592,11 @@ impl Marker<'_> {
         if kept.iter().any(|record| record.cover_sha256 != source.sha256) {
             messages.warn(source.path, EARLIER_METADATA);
         }
-        let weak = written.iter().filter(|(_, it)| it.robustness == Robustness::Weak).count();
+        let weak = written.iter().filter(|(_, it)| it.robustness == Robustness::Weak);
+        let existing = written.iter().filter(|(_, response)| response.existed).count();
         if !self.args.json && !written.is_empty() {
-            let robustness = if weak > 0 { Robustness::Weak } else { Robustness::Strong };
-            let subject = if self.delivery.layout == Layout::ByRecipient {
+            let robustness = weak.clone().next().map_or(Robustness::Strong, |_| Robustness::Weak);
+            let subject = if self.delivery.layout == Some(Layout::ByRecipient) {
                 format!("{}: {},", source.path.escaped(), counted(written.len(), "copy"))
             } else {
                 written.iter().map(|(path, _)| path.escaped()).join(", ") + ":"
@@ -581,8 +604,9 @@ impl Marker<'_> {
             messages.print(format!("{subject} {robustness} watermark\n"));
         }
         let mut counts = self.counts.lock();
-        counts.written += written.len();
-        counts.weak += weak;
+        counts.new += written.len() - existing;
+        counts.weak += weak.filter(|(_, response)| !response.existed).count();
+        counts.existing += existing;
         counts.kept += kept.len();
         let marks = kept.iter().flat_map(|record| &record.mark);
         counts.unchecked += marks.filter(|mark| mark.options.is_none()).count();
@@ -594,6 +618,11 @@ impl Marker<'_> {
             true => output::progress(&line),
             false => output::print(&(line + "\n")),
         };
+        if counts.existing > 0 {
+            let copies = counted(counts.existing, "existing copy");
+            let line = format!("wrote {copies} again, without a new record");
+            if self.delivery.layout.is_some() { print(line) } else { output::eprint(&line) }
+        }
         if counts.kept > 0 {
             print(format!("kept {} of an earlier run", counted(counts.kept, "copy")));
         }
@@ -607,7 +636,14 @@ impl Marker<'_> {
         }
         for manifest in self.manifests.values().map(Mutex::lock).filter(|it| !it.is_empty()) {
             print(format!("the copies are listed in {}", manifest.path().escaped()));
-            let others = manifest.other_names(self.delivery.recipients).join(", ");
+            if let count @ 1.. = manifest.duplicates() {
+                let warning = format!(
+                    "it lists {} under several paths; delete the files that a mail merge should not send",
+                    counted(count, "copy")
+                );
+                output::warn(&manifest.path(), &warning);
+            }
+            let others = manifest.other_names(&self.delivery.recipients).join(", ");
             if !others.is_empty() {
                 output::warn(
                     &manifest.path(),

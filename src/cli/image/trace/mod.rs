@@ -17,18 +17,21 @@ use anyhow::Result;
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
+use stegcluster_delivery::selection::ChosenImage;
 use stegcluster_imaging::format;
 use stegcluster_ops::advice;
 use stegcluster_ops::client::Client;
 use stegcluster_platform::clock;
+use stegcluster_report::possible_recipients;
 use stegcluster_report::{Report, summary};
 use stegcluster_types::{Remedy, Warning};
 
 use self::originals::Originals;
 use self::overview::ImageResult;
-use super::batch::{Batch, BatchImage, Job, Messages, NOT_AN_IMAGE, Processed};
+use super::batch::{Batch, Job, Messages, NOT_AN_IMAGE, Processed, Scope};
 use crate::exit;
 use crate::files::{self, EscapedPath as _};
 use crate::flags::servers::{ServersArgs, watermark_client};
@@ -119,7 +122,11 @@ struct TraceOutput<'a> {
 /// An original is unknown, or the report would overwrite a file.
 pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     files::check_stdin(&[("an image", &args.files)])?;
-    let mut batch = Batch::new(&args.files, args.recursive, args.json);
+    let mut batch = Batch::new(
+        &args.files,
+        Scope { is_recursive: args.recursive, has_unseen: true },
+        args.json,
+    );
     let images = batch.take_images();
     if args.report.is_some() && images.len() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
@@ -140,7 +147,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     }
     let has_overview = batch.is_several() && !args.json;
     let tracer = Tracer { args, client: &client, consistency, originals, report, has_overview };
-    let job = |image: BatchImage| {
+    let job = |image: ChosenImage| {
         let source = if image.root.is_some() { Source::Directory } else { Source::Argument };
         Job { path: image.path, input: source }
     };
@@ -243,11 +250,19 @@ impl Tracer<'_> {
     fn report_page(&self, path: &Path, file: &[u8], response: &TraceResponse) -> Result<String> {
         // A report may be passed on, so it shows an unmarked image only on request.
         let located = self.originals.read_located(response)?;
+        let mut recipients_in_titles = Vec::new();
+        for name in possible_recipients(response) {
+            let filter = RecordFilter { recipient: Some(name), ..RecordFilter::default() };
+            let page = self.client.records(&filter, None, 1, self.consistency)?.value;
+            let marks = page.records.into_iter().filter_map(|view| view.record.mark);
+            recipients_in_titles.extend(marks.filter_map(|mark| mark.recipient));
+        }
         let page = Report {
             name: &files::base_name(path),
             file,
             originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
             response,
+            recipients_in_titles: &recipients_in_titles,
             is_stale: self.args.stale,
             time_ms: clock::unix_ms(),
         };

@@ -18,7 +18,7 @@ use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_platform::auth::{ClusterSecret, SecretFile, SecretText};
 
-use super::{tell_single_node, verify};
+use super::{note_backup, verify};
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -173,7 +173,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     out.publish(temporary).with_context(context)?;
     // Standard output may be a pipe or a device, which need not keep the bytes.
     if is_complete && !out.is_stdout() {
-        tell_single_node(&cluster, &client, header.committed);
+        note_backup(&client, header.committed);
     }
     let created = CreatedBackup {
         complete: is_complete,

@@ -8,7 +8,6 @@ mod verify;
 
 use stegcluster_api::record::ChainHead;
 use stegcluster_ops::client::Client;
-use stegcluster_ops::discovery::Cluster;
 
 use crate::exit;
 
@@ -41,10 +40,8 @@ pub fn run(args: &BackupArgs) -> anyhow::Result<exit::Code> {
     }
 }
 
-/// Tells a single node that a backup with this `head` exists, which its dashboard then shows.
-fn tell_single_node(cluster: &Cluster, client: &Client, head: ChainHead) {
-    if cluster.best().is_some_and(|status| status.nodes.len() == 1) {
-        // Ignore errors: the file is good, and the dashboard only asks for another backup.
-        let _ = client.note_backup(head);
-    }
+/// Tells the node that a backup with this `head` exists.
+fn note_backup(client: &Client, head: ChainHead) {
+    // Ignore errors: the file is good, and the node only asks for another backup.
+    let _ = client.note_backup(head);
 }

@@ -15,8 +15,8 @@ use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, Entry};
 use stegcluster_ops::client::Client;
 
+use super::note_backup;
 use super::reference_upload::ReferenceUpload;
-use super::tell_single_node;
 use super::verify::BackupOpener;
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
@@ -135,7 +135,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         code = output::fail(exit::FAILED, &problem);
     }
     if code == exit::OK && upload.total.head == head.hash {
-        tell_single_node(&cluster, &client, head);
+        note_backup(&client, head);
     }
     let restored = Restored { records: &upload.total, references: reference_upload.stored() };
     output::emit(args.json, &restored, |restored| summary(&header, restored))?;

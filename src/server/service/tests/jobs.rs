@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use stegcluster_delivery::download::{InspectedImage, PlanRequest};
 use stegcluster_delivery::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
 use stegcluster_fixtures::images::PHOTO;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
@@ -20,6 +21,8 @@ use stegcluster_watermark::{
     CopyOptions, Embedder, HostImage, Key, MemoryIndex, Original, Query, Reference, SuspectImage,
 };
 
+use crate::service::delivery::{self, BatchError};
+
 enum Limit {
     /// This work of the job reaches a checkpoint. Decoding has one, so a job with long loops of its
     /// own decodes [`uncancelled`].
@@ -29,7 +32,7 @@ enum Limit {
 }
 
 /// Each function that calls `run_job`, with a limit for each of its calls.
-const JOBS: [(&str, Limit); 17] = [
+const JOBS: [(&str, Limit); 21] = [
     ("add_reference", Limit::Checkpoint(reference)),
     ("analyse", Limit::Checkpoint(trace)),
     ("analyse_and_copy_in_one_job", Limit::Checkpoint(mark)),
@@ -39,14 +42,18 @@ const JOBS: [(&str, Limit); 17] = [
     ("dataset", Limit::BoundedInput(dataset)),
     ("default_cover", Limit::Checkpoint(enlarge)),
     ("extract", Limit::Checkpoint(extract)),
+    ("image_facts", Limit::BoundedInput(header)),
     ("make_copy", Limit::Checkpoint(mark)),
     ("pixel_digest", Limit::Checkpoint(pixel_digest)),
+    ("plan_delivery", Limit::BoundedInput(batch)),
+    ("plan_delivery", Limit::BoundedInput(plan)),
     ("read_header", Limit::BoundedInput(header)),
     ("recipients", Limit::BoundedInput(recipients)),
     ("report", Limit::Checkpoint(preview)),
     ("robust_capacity", Limit::Checkpoint(robust_capacity)),
     ("run_embed", Limit::Checkpoint(embed)),
     ("search", Limit::Checkpoint(trace)),
+    ("skip_reasons", Limit::BoundedInput(batch)),
 ];
 
 #[test]
@@ -171,6 +178,17 @@ fn header() {
     let error =
         ProbedFile::new([start, &scan.repeat(1000), b"\xff\xd9"].concat().into()).unwrap_err();
     assert!(error.to_string().contains("scans"), "{error}");
+}
+
+fn batch() {
+    let json = format!("[{}]", " ".repeat(delivery::BATCH_BYTES_MAX));
+    assert!(matches!(delivery::parse::<Vec<u8>>(json.as_bytes()), Err(BatchError::TooLarge)));
+}
+
+fn plan() {
+    let recipients = RecipientList::parse("Ida\nTom", &[]).unwrap().recipients;
+    let images = vec![InspectedImage { path: String::new(), facts: None }; 50_001];
+    PlanRequest { images, recipients }.plan_bytes().unwrap_err();
 }
 
 fn recipients() {

@@ -199,6 +199,8 @@ async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
         options,
         response_form: ResponseForm::Raw,
         by: None,
+        wants_existing: false,
+        listed: None,
     };
     let marked = service.mark(request).await.unwrap();
     (marked.file, marked.warnings.into_iter().map(|warning| warning.message).collect())

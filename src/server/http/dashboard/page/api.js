@@ -12,7 +12,7 @@ import { bytes, sentence } from "./format.js";
 export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
 const WATCH_INTERVAL_MS = 250;
 /** The routes of this page that need the node's token. */
-const PRIVATE_PATH = /^\/api\/(v1\/)?(mark|trace|report|records|recipients|references|pixel-digest)\b/;
+const PRIVATE_PATH = /^\/api\/(v1\/)?(mark|trace|report|records|recipients|delivery|references|pixel-digest)\b/;
 
 /**
  * The words for each remedy that a warning or an error may have. They name the controls of this

@@ -1,29 +1,29 @@
-// Makes a watermarked copy of each image for each recipient, unless this page has that copy
-// already. This module does not use the document. Start at `Batch.run`.
+// Fetches a watermarked copy of each image for each recipient, as the node has planned, unless this
+// page has that copy already. This module does not use the document. Start at `Batch.run`.
 
-import { fileDigest, requestJson } from "./api.js";
-import { copyPaths, fullPathOf, isFromFolder, titleOf } from "./files.js";
+import { newId, requestJson } from "./api.js";
+import { askAboutBatch, fullPathOf, labels } from "./files.js";
 import { fromBase64 } from "./image.js";
 import { sha256 } from "./sha256.js";
-import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
+import { StorageError, deleteCopy, storeCopy, storedKeys } from "./storage.js";
 
 /** Errors that would repeat for the image's other recipients. */
 const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
 
 /** This warning comes with a copy, but is about the node, and not about the image. */
 const WRONG_CLOCK = "wrong_clock";
-/** The advice to make a backup. In its place, `last-backup.js` shows what the last backup lacks. */
-const ONLY_LEDGER = "only_ledger";
 
 /** Returns true if no other copy can succeed after `error`. */
 const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.isTransient;
 
 /**
- * All copies that this page has stored, by their `key`, as `{key, original, names, size, record,
- * isWeak, warnings, nodeWarnings, isDownloaded}`. `original` is the path of the marked file, and
- * `names` are the node's `file_names` for the copy.
+ * All copies that this page has stored, by their `key`, as `{key, original, size, record, existed,
+ * isWeak, warnings, nodeWarnings, isDownloaded}`. `original` is the label of the marked file.
  */
 const stored = new Map();
+
+/** The id of each request that has had no response yet, by the `key` of its copy. */
+const pendingIds = new Map();
 
 /** Returns the copies of all batches that the user has not downloaded. */
 export const unsavedCopies = () => [...stored.values()].filter((copy) => !copy.isDownloaded);
@@ -50,15 +50,15 @@ export class Batch {
   constructor(files, recipients, options) {
     this.options = options;
     this.files = files;
-    /** Returns the path of a file's copy. */
-    this.pathOf = copyPaths(files);
-    /** As with the command, a folder gives each recipient a directory, even for one image. */
-    this.isSeveral = files.length > 1 || files.some(isFromFolder);
+    /** Returns the label of a file. */
+    this.pathOf = labels(files);
+    /** The node's plan, once `plan` has it. */
+    this.layout = null;
     /** The files of a folder that are marked copies themselves. `plan` moves them here. */
     this.skipped = [];
     /**
-     * For each recipient, `slots` has a `{file, key}` for each readable image, and `copies` the
-     * finished ones.
+     * For each recipient, `slots` has a `{file, key, title, planned, copy}` for each readable
+     * image, and `copies` the finished ones.
      */
     this.rows = recipients.map((recipient) => ({ recipient, slots: [], copies: [] }));
     /** `{file, rows, error}`: the copies of `file` for these `rows` failed with this error. */
@@ -107,31 +107,43 @@ export class Batch {
   }
 
   /**
-   * Reads the images, and finds the copies that exist already. Calls `onFile` before each image.
+   * Gets the node's plan, and finds the copies that this page has already. Calls `onFile` before
+   * each image.
    */
   async plan(signal, onFile) {
     const keys = await storedKeys();
     for (const key of stored.keys()) if (!keys.has(key)) stored.delete(key);
+    const images = [];
     for (const file of this.files) {
       signal.throwIfAborted();
       onFile(file);
-      const digest = await fileDigest(file).catch((error) => this.addFailure(file, this.rows, error));
-      if (!digest) continue;
-      if (isFromFolder(file) && (await isMarkedCopy(digest, signal))) {
-        this.skipped.push(file);
-        this.files = this.files.filter((other) => other !== file);
-        continue;
-      }
-      for (const row of this.rows) {
+      images.push({ path: fullPathOf(file), facts: await this.inspect(file, signal) });
+    }
+    const { files, rows } = this;
+    this.layout = await askAboutBatch("plan", { images, recipients: rows.map((row) => row.recipient) }, signal);
+    this.skipped = files.filter((_, index) => this.layout.images[index].is_skipped);
+    this.files = files.filter((file) => !this.skipped.includes(file));
+    for (const [index, { title, copies }] of this.layout.images.entries()) {
+      for (const [number, planned] of copies.entries()) {
+        const [file, row] = [files[index], rows[number]];
         // The key is a digest, because it outlives the page and must not reveal a name.
-        // With the address, a namesake in a later list gets copies of their own.
-        const { name, email } = row.recipient;
-        const key = await sha256(new Blob([JSON.stringify([digest, fullPathOf(file), name, email, this.options])]));
+        const key = await sha256(new Blob([JSON.stringify([images[index].facts.sha256, row.recipient.for, this.options])]));
         if (stored.has(key) && !(await isTraceable(stored.get(key), signal))) stored.delete(key);
         if (stored.has(key)) stored.get(key).original = this.pathOf(file);
-        row.slots.push({ file, key });
+        row.slots.push({ file, key, title, planned });
         updateCopies(row);
       }
+    }
+  }
+
+  /** Returns what the plan needs to know about `file`, or null if it cannot be marked. */
+  async inspect(file, signal) {
+    try {
+      return await requestJson("/api/delivery/image", { method: "POST", body: formOf({ ...this.options, title: "", file }), signal });
+    } catch (error) {
+      if (!IMAGE_ERRORS.includes(error.code)) throw error;
+      this.addFailure(file, this.rows, error);
+      return null;
     }
   }
 
@@ -171,23 +183,24 @@ export class Batch {
     else this.failures.push({ file, rows: [...rows], error });
   }
 
-  async makeCopy({ file, key }, recipient, signal) {
-    const body = new FormData();
-    body.set("file", file);
-    const fields = { for: recipient.for, suffix: recipient.suffix, path: titleOf(file, this.files), ...this.options };
-    for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
-    const send = (id) => requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
-    const response = await send(recordIdFor(key)).catch((error) => {
-      // The node cannot repeat the earlier copy, for example because its record was erased.
-      if (error.code === "idempotency_conflict") return send(renewRecordId(key));
+  async makeCopy({ file, key, title }, recipient, signal) {
+    const body = formOf({ file, for: recipient.for, ...this.options, title: this.options.title || title });
+    const send = (id) => {
+      pendingIds.set(key, id);
+      return requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id, "X-Existing-Copy": "true" } });
+    };
+    const response = await send(pendingIds.get(key) ?? newId()).catch((error) => {
+      // The node cannot repeat the earlier attempt, for example because its record was erased.
+      if (error.code === "idempotency_conflict") return send(newId());
       throw error;
     });
-    const { image_b64, media_type, file_names, record, robustness } = response;
-    const warnings = response.warnings.filter(({ code }) => code !== WRONG_CLOCK && code !== ONLY_LEDGER);
+    const { image_b64, media_type, record, existed, robustness } = response;
+    const warnings = response.warnings.filter(({ code }) => code !== WRONG_CLOCK);
     const nodeWarnings = response.warnings.filter(({ code }) => code === WRONG_CLOCK);
     const blob = fromBase64(image_b64, media_type);
     await this.store(key, blob);
-    stored.set(key, { key, original: this.pathOf(file), names: file_names, size: blob.size, record, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
+    pendingIds.delete(key);
+    stored.set(key, { key, original: this.pathOf(file), size: blob.size, record, existed, isWeak: robustness !== "strong", warnings, nodeWarnings, isDownloaded: false });
   }
 
   /**
@@ -224,12 +237,14 @@ async function isTraceable({ record }, signal) {
   }
 }
 
-/** Returns true if the ledger has a marked copy with this SHA-256. */
-async function isMarkedCopy(digest, signal) {
-  const { records } = await requestJson(`/api/v1/records?image=${digest}`, { signal });
-  return records.some((record) => record.mark && record.stego_sha256 === digest);
+/** Returns a form with those of `fields` that are not empty. */
+function formOf(fields) {
+  const form = new FormData();
+  for (const [name, value] of Object.entries(fields)) if (value) form.set(name, value);
+  return form;
 }
 
 function updateCopies(row) {
-  row.copies = row.slots.map(({ key }) => stored.get(key)).filter(Boolean);
+  for (const slot of row.slots) slot.copy = stored.get(slot.key);
+  row.copies = row.slots.map(({ copy }) => copy).filter(Boolean);
 }

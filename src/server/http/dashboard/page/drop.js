@@ -2,8 +2,9 @@
 // files sends an `input` event to its form. Start at `DropZone.add`.
 
 import { h, setText } from "./dom.js";
-import { filesBelow, isImage, isSameFile, skipReason } from "./files.js";
+import { filesBelow, isSameFile, skipReasons } from "./files.js";
 import { showImage } from "./image.js";
+import { state } from "./state.js";
 import { bytes, plural, shortList } from "./format.js";
 
 export class DropZone {
@@ -11,10 +12,10 @@ export class DropZone {
    * @param {HTMLElement} zone a `.drop` with an `input[type=file]`, `.drop-title`, `.drop-name` and
    *   perhaps `img`. If the input has the attribute `multiple`, the zone collects images, also from
    *   folders.
-   * @param {(others: File[], hasImages: boolean) => File[]} divert gets the files that are no
-   *   images, and returns those that no other field takes.
+   * @param {(skipped: Map<File, string>, hasImages: boolean) => void} divert gets the files that are
+   *   no images, each with the reason. It deletes those that another field takes.
    */
-  constructor(zone, divert = (files) => files) {
+  constructor(zone, divert = () => {}) {
     this.zone = zone;
     this.divert = divert;
     this.input = zone.querySelector("input");
@@ -25,8 +26,10 @@ export class DropZone {
     this.remarks = [];
     /** True if the files have served their purpose, so that the next ones replace them. */
     this.isUsed = false;
-    /** The number of dropped folders that are still being read. */
-    this.reading = 0;
+    /** Resolves once all that the user has chosen is read and checked. */
+    this.settled = Promise.resolve();
+    /** True if the node has not seen some of the files, because the page lacked its token. */
+    this.isUnchecked = false;
     const remove = () => {
       this.set([]);
       this.input.focus();
@@ -70,37 +73,53 @@ export class DropZone {
   }
 
   /** Takes the files and folders of a `DataTransfer`. */
-  async accept(transfer) {
+  accept(transfer) {
     const items = [...transfer.items].filter((item) => item.kind === "file");
     if (!items.length) return;
     const folders = items.map((item) => item.webkitGetAsEntry()).filter((entry) => entry?.isDirectory);
     const files = items.filter((item) => !item.webkitGetAsEntry()?.isDirectory).map((item) => item.getAsFile());
     if (!this.input.multiple && (folders.length || files.length > 1)) return this.describe(["Drop one file here, not several or a folder"]);
-    if (!folders.length) return this.add(files);
-    this.describe(["Reading the folder…"]);
-    this.reading += 1;
-    try {
-      const found = (await Promise.all(folders.map((folder) => filesBelow(folder)))).flat();
-      if (files.length || found.length) await this.add([...files, ...found]);
-      else this.describe(["The folder is empty"]);
-    } catch {
-      this.describe(["This browser cannot read the folder, so choose its files"]);
-    } finally {
-      this.reading -= 1;
-    }
+    this.add(files, folders);
   }
 
-  /** Takes the `chosen` files. A zone for several images keeps the ones that it has. */
-  async add(chosen) {
+  /** Takes the `chosen` files, and those in `folders`. */
+  add(chosen, folders = []) {
     if (!this.input.multiple) return this.set(chosen);
-    const areImages = await Promise.all(chosen.map(isImage));
-    const images = chosen.filter((_, index) => areImages[index]);
-    // Nobody misses a hidden file, such as `.DS_Store`.
-    const others = chosen.filter((file, index) => !areImages[index] && !file.name.startsWith("."));
-    const skipped = this.divert(others, images.length > 0);
-    const remark = (reason) => `Skipped ${shortList(skipped.filter((file) => skipReason(file) === reason).map((file) => file.name))}: ${reason}`;
+    if (folders.length) this.describe(["Reading the folder…"]);
+    this.settled = this.settled.then(async () => {
+      const found = await Promise.all(folders.map(filesBelow)).catch(() => null);
+      if (!found) return this.describe(["This browser cannot read the folder, so choose its files"]);
+      const files = [...chosen, ...found.flat()];
+      if (folders.length && !files.length) return this.describe(["The folder is empty"]);
+      // A prompt for the token would interrupt the user.
+      const isKnown = state.tokenAdvice === null;
+      this.isUnchecked ||= !isKnown;
+      try {
+        this.addImages(files, isKnown ? await skipReasons(files) : []);
+      } catch (error) {
+        this.set(this.files, [`Could not check the files: ${error.message}`]);
+      }
+    });
+  }
+
+  /** Waits until the zone has only images. Throws if the node cannot check them. */
+  async check() {
+    await this.settled;
+    if (!this.isUnchecked) return;
+    const { files } = this;
+    const reasons = await skipReasons(files);
+    [this.files, this.isUnchecked] = [[], false];
+    this.addImages(files, reasons);
+  }
+
+  /** Adds those of `files` for which the node has no reason to skip them. */
+  addImages(files, reasons) {
+    const images = files.filter((_, index) => !reasons[index]);
+    const skipped = new Map(files.map((file, index) => [file, reasons[index]]).filter(([, reason]) => reason));
+    this.divert(skipped, images.length > 0);
+    const remark = (reason) => `Skipped ${shortList([...skipped.keys()].filter((file) => skipped.get(file) === reason).map((file) => file.name))}: ${reason}`;
     const kept = this.isUsed ? [] : this.files.filter((file) => !images.some((image) => isSameFile(file, image)));
-    this.set(images.length ? [...kept, ...images] : this.files, [...new Set(skipped.map(skipReason))].map(remark));
+    this.set(images.length ? [...kept, ...images] : this.files, [...new Set(skipped.values())].map(remark));
   }
 
   /** Lets the next files replace the present ones. */

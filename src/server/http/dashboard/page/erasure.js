@@ -69,7 +69,7 @@ async function erase(name, { signal, progress, show }) {
   const { complete, unconfirmed, ids_with_name, more_similar } = response;
   const members = Object.entries(unconfirmed).map(([node, reason]) => note("bad", `${node} may still have the name: it ${reason}.`));
   // An id is of use without its record, so a failed read does not hide the result.
-  const similar = await Promise.all(response.similar.map((id) => requestJson(`/api/v1/records/${encodeURIComponent(id)}`, { signal }).then(similarItem, () => h("li", {}, id))));
+  const similar = await Promise.all(response.similar.map((id) => requestJson(`/api/v1/records/${encodeURIComponent(id)}`, { signal }).then((record) => similarItem(record, response.similar_recipients.includes(id)), () => h("li", {}, id))));
   show(
     resultHead(complete ? "The name is erased" : "The name may remain in some places", members.length ? again : null),
     response.recipients || response.titles ? h("p", {}, `Erased ${name} from ${extent(response)}.`) : null,
@@ -81,4 +81,5 @@ async function erase(name, { signal, progress, show }) {
   );
 }
 
-const similarItem = (record) => h("li", {}, recordLine(recipient(record), imageName(record), record), eraseButton(record));
+/** A record with only a similar title gets no button, because that would erase somebody else. */
+const similarItem = (record, isRecipient) => h("li", {}, recordLine(recipient(record), imageName(record), record), isRecipient ? eraseButton(record) : null);

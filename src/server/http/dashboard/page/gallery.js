@@ -5,7 +5,7 @@
 
 import { warningText } from "./api.js";
 import { h, prose, setClass, setText } from "./dom.js";
-import { copyPaths } from "./files.js";
+import { labels } from "./files.js";
 import { showBlob } from "./image.js";
 import { number, plural, sentence } from "./format.js";
 
@@ -59,7 +59,7 @@ export class Gallery {
       this.tiles.delete(file);
     }
     this.tiles = new Map(files.map((file) => [file, this.tiles.get(file) ?? this.makeTile(file)]));
-    const pathOf = copyPaths(files);
+    const pathOf = labels(files);
     for (const [file, { name, remove }] of this.tiles) {
       name.title = pathOf(file);
       setText(name, name.title);

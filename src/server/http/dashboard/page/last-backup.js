@@ -13,7 +13,11 @@ const UNKNOWN = { text: `The node did not say whether a backup has all copies. $
 /** Counts the requests, so that a late response is dropped. */
 let generation = 0;
 
-function describe({ exists, newer_copies }) {
+function describe({ exists, newer_copies, has_erased_name }) {
+  if (has_erased_name) {
+    const copies = newer_copies ? `, and lacks ${plural(newer_copies, "copy", "copies")}` : "";
+    return { text: `A new backup is due: the last one still has a name that you have erased${copies}. Delete it once you have a new one.`, isWarning: true };
+  }
   if (!newer_copies) return { text: exists ? "No copy was made since the last backup." : "No copy was made yet." };
   const made = `${plural(newer_copies, "copy was", "copies were")} made`;
   return { text: `${made}${exists ? " since the last backup" : ", and this node knows of no backup"}. ${RISK}`, isWarning: true };

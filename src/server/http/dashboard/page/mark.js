@@ -7,14 +7,15 @@ import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.j
 import { byId, errorNote, h, note, prose, setAttr, setText } from "./dom.js";
 import { DropZone } from "./drop.js";
 import { onErased } from "./erasure.js";
-import { collision, isSameFile } from "./files.js";
+import { isSameFile } from "./files.js";
 import { Gallery } from "./gallery.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
 import { showBackupState } from "./last-backup.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
-import { dropListWith, hasRecipients, readRecipients, startRecipients, takeList } from "./recipients.js";
+import { dropFromList, hasRecipients, markListAsUsed, readRecipients, startRecipients, takeList } from "./recipients.js";
 import { recordLine } from "./record.js";
 import { cleanStorage, loadCopy } from "./storage.js";
+import { isOwnNodeGone } from "./streams.js";
 import { bytes, number, plural, shortList } from "./format.js";
 
 /**
@@ -39,13 +40,17 @@ async function mark({ signal, progress, show }) {
   const { recipients } = await readRecipients(signal);
   const { title, format, background, metadata } = form.elements;
   const batch = new Batch(images.files, recipients, { title: title.value.trim(), format: format.value, background: background.value, metadata: metadata.value });
+  const previous = latest;
   latest = batch;
   // The next images may be for other recipients, who must not get these too.
   images.markAsUsed();
+  markListAsUsed();
   const failure = await runBatch(batch, show);
   // The copies must not wait for a node that hangs.
   showBackupState();
-  show(...(await result(batch, failure)));
+  // Without a plan, this batch does not know of the finished copies.
+  if (!batch.layout && previous?.copies.length) latest = previous;
+  show(...(await result(latest ?? batch, failure)));
 }
 
 /**
@@ -122,13 +127,13 @@ async function result(batch, failure) {
     if (delivery.name) rows[index].append(downloadButton("Download", { "aria-label": `Download ${delivery.name}` }, () => recipientFile(delivery), [delivery]));
   }
   const zipLabel = copies.length === total ? "Download all (ZIP)" : "Download what is finished (ZIP)";
-  const zipButton = total > 1 ? downloadButton(zipLabel, { id: "mark-zip", class: "primary" }, () => batchFile(all), all) : null;
+  const zipButton = total > 1 ? downloadButton(zipLabel, { id: "mark-zip", class: "primary" }, () => batchFile(all, manifestFile(batch)), all) : null;
   return [
-    resultHead("Marked copies", zipButton, downloadButton("Manifest (CSV)", { id: "mark-manifest" }, () => manifestFile(all), [])),
+    resultHead("Marked copies", zipButton, downloadButton("Manifest (CSV)", { id: "mark-manifest" }, () => manifestFile(batch), [])),
     downloading.element,
     summary(batch),
     failures,
-    h("div", { id: "mark-warnings" }, skippedNote(batch), renamedNote(all), unsavedNote(copies), ...warningsOf(copies)),
+    h("div", { id: "mark-warnings" }, skippedNote(batch), unsavedNote(copies), ...warningsOf(copies)),
     h("p", { class: "quiet note" }, ADVICE),
     h("ul", { id: "mark-copies", class: "copies" }, ...rows),
     await comparison(batch),
@@ -167,13 +172,6 @@ function unsavedNote(copies) {
   return note("", `You have not downloaded ${plural(earlier.length, "earlier copy", "earlier copies")} of ${originals}. To get back to a batch, mark its images again, with the same recipients and options.`);
 }
 
-/** Says which copies have got a number, because two images would have had the same path. */
-function renamedNote(all) {
-  const renamed = all.flatMap(({ files }) => files.filter((file) => file.isRenamed));
-  const changes = new Set(renamed.map(({ name, copy }) => `${copy.original} is called ${name}`));
-  return changes.size ? note("warn", `Several copies would have had the same path. So the copy of ${shortList([...changes])}.`) : null;
-}
-
 /** Returns a note for each different warning, with the images that it is about, if any. */
 function warningsOf(copies) {
   const originals = new Map();
@@ -188,10 +186,12 @@ function warningsOf(copies) {
 function summary({ copies, total, failed, canContinue }) {
   const weak = copies.filter((copy) => copy.isWeak).length;
   const warned = copies.filter((copy) => copy.warnings.length && !copy.isWeak).length;
+  const existing = copies.filter((copy) => copy.existed).length;
   const left = total - copies.length - failed;
   const parts = [
     `Marked ${number(copies.length)} of ${plural(total, "copy", "copies")}.`,
     failed && `${number(failed)} failed.`,
+    existing && `${plural(existing, "is the copy that its recipient has", "are the copies that their recipients have")} already, with no new record.`,
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
     left && `Stopped with ${number(left)} left.`,
@@ -231,7 +231,8 @@ const hasResult = () => byId("mark-summary") !== null;
 function showRest() {
   const batch = latest;
   for (const file of images.files) gallery.showProgress(file, batch);
-  outcome.run("show the copies", async ({ show }) => show(...(await result(batch, null))));
+  // The copies are in the browser, so this needs no node.
+  outcome.run("show the copies", async ({ show }) => show(...(await result(batch, null))), true);
 }
 
 function removeImage(file) {
@@ -248,7 +249,7 @@ async function dropErased(name) {
   if (!names.size) return;
   latest?.dropRecipients(names);
   if (latest && hasResult()) showRest();
-  await dropListWith(names);
+  await dropFromList(names);
 }
 
 function onImagesChanged() {
@@ -265,7 +266,12 @@ export function startMark() {
   cleanStorage();
   startRecipients();
   onErased(dropErased);
-  form.addEventListener("input", ({ target }) => (target === images.input ? onImagesChanged() : gallery.clearProgress()));
+  form.addEventListener("input", ({ target }) => {
+    if (target === images.input) onImagesChanged();
+    else gallery.clearProgress();
+    // Without the node, the button Mark cannot bring the finished copies back.
+    if (latest && isOwnNodeGone()) showRest();
+  });
   // Images and a list may be dropped anywhere in the view.
   byId("view-mark").addEventListener("drop", ({ target, dataTransfer }) => {
     if (!form.inert && !images.zone.contains(target)) images.accept(dataTransfer);
@@ -273,10 +279,12 @@ export function startMark() {
   addEventListener("beforeunload", (event) => {
     if (form.inert || unsavedCopies().length) event.preventDefault();
   });
-  onSubmit(form, () => {
-    if (images.reading) return outcome.reject("Wait until the folder is read.", form.elements.file);
-    const problem = images.file ? collision(images.files) : "Choose an image first.";
-    if (problem) outcome.reject(problem, form.elements.file);
+  onSubmit(form, async () => {
+    if (isOwnNodeGone()) return;
+    outcome.clear();
+    const failure = await images.check().catch((error) => error);
+    if (failure) outcome.run("check the files", () => Promise.reject(failure));
+    else if (!images.file) outcome.reject("Choose an image first.", form.elements.file);
     else if (!hasRecipients()) outcome.reject("Name at least one recipient.", form.elements.names);
     else outcome.run("read the list of recipients", mark);
   });

@@ -42,13 +42,14 @@ export class Outcome {
    *
    * @param {string} action completes "Could not …", such as "embed the file".
    * @param {(attempt: Attempt) => Promise<void>} work
+   * @param {boolean} [worksOnAnyNode] overrides the option of the constructor.
    */
-  async run(action, work) {
+  async run(action, work, worksOnAnyNode = this.worksOnAnyNode) {
     this.clear();
     // The page says elsewhere why nothing happens: in the verdict, or in place of the form.
     const isForbidden = state.visitor !== null && this.element.closest(".unless-visitor") !== null;
     const isExposed = !isConnectionPrivate() && this.element.closest(".if-private") !== null;
-    if (isForbidden || isExposed || (isOwnNodeGone() && !this.worksOnAnyNode)) return;
+    if (isForbidden || isExposed || (isOwnNodeGone() && !worksOnAnyNode)) return;
     this.controller = new AbortController();
     const { signal } = this.controller;
     const show = (...content) => {

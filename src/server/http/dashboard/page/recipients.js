@@ -4,13 +4,15 @@
 import { onTokenChange, tokenFor } from "./access.js";
 import { requestJson, warningNotes } from "./api.js";
 import { byId, h } from "./dom.js";
-import { isFromFolder } from "./files.js";
+import { fullPathOf, isFromFolder } from "./files.js";
 import { plural } from "./format.js";
 import { Outcome, typingPause } from "./outcome.js";
 import { state } from "./state.js";
 
 /** The node explains what to do about a spreadsheet. */
 const LIST_NAME = /\.(csv|tsv|txt|xlsx?|ods)$|^[^.]*$/i;
+/** A folder may have notes too, and the manifest of an earlier delivery. */
+const LIST_IN_FOLDER = /^[^/]*\/(?!manifest\.csv$|\.)[^/]*\.[ct]sv$/i;
 
 const textarea = byId("mark-names");
 const fileInput = byId("mark-list-file");
@@ -18,17 +20,26 @@ const preview = new Outcome(byId("mark-list"));
 
 /** The loaded file, which replaces the text. The node detects its encoding. */
 let file = null;
+/** The numbers of the lines of `file` whose recipients were erased. */
+let erasedLines = [];
+/** True if a batch has had the list, so that a list which comes with new images replaces it. */
+let isUsed = false;
+
+export const markListAsUsed = () => (isUsed = true);
 
 export const hasRecipients = () => file !== null || textarea.value.trim() !== "";
 
 /**
  * Parses the list as it is now. Returns `{format, name_columns, address_columns, warnings,
- * recipients: {name, email?, for, directory, suffix}[]}`.
+ * recipients: {name, email?, for, directory, suffix, lines}[]}`.
  */
-export function readRecipients(signal) {
+export async function readRecipients(signal) {
   const body = new FormData();
   body.set("list", file ?? textarea.value);
-  return requestJson("/api/recipients", { method: "POST", body, signal });
+  const list = await requestJson("/api/recipients", { method: "POST", body, signal });
+  if (!erasedLines.length) return list;
+  // A warning may have an erased name.
+  return { ...list, warnings: [], recipients: list.recipients.filter(({ lines }) => !erasedLines.includes(lines[0])) };
 }
 
 /** Says how the node has read the list. */
@@ -51,19 +62,28 @@ async function showList({ signal, progress, show }) {
 
 /** Replaces the source of the list: `chosen` is a file, or null for the text. */
 function useSource(chosen) {
-  file = chosen;
+  [file, erasedLines, isUsed] = [chosen, [], false];
   if (file) textarea.value = "";
   textarea.placeholder = file ? `The list is from ${file.name}. Type here to replace it.` : "";
   showPreview();
 }
 
-/** Empties the list, unless it is known to have none of the erased `names`. */
-export async function dropListWith(names) {
+/** Takes the erased `names` out of the list. Empties a list that cannot be read, or has no others. */
+export async function dropFromList(names) {
   if (!hasRecipients()) return;
-  const list = await readRecipients().catch(() => null);
-  if (list && !list.recipients.some((recipient) => names.has(recipient.for))) return;
-  textarea.value = "";
-  useSource(null);
+  const source = file ?? textarea.value;
+  const { recipients } = await readRecipients().catch(() => ({ recipients: [] }));
+  // The numbers of the lines are those of the list that was sent.
+  if (source !== (file ?? textarea.value)) return dropFromList(names);
+  const erased = recipients.filter((recipient) => names.has(recipient.for));
+  const lines = erased.flatMap((recipient) => recipient.lines);
+  if (erased.length === recipients.length) {
+    textarea.value = "";
+    return useSource(null);
+  }
+  if (file) erasedLines.push(...lines);
+  else textarea.value = textarea.value.split("\n").filter((_, index) => !lines.includes(index + 1)).join("\n");
+  showPreview();
 }
 
 function showPreview() {
@@ -73,14 +93,18 @@ function showPreview() {
 }
 
 /**
- * Loads the list among the dropped files that are no images, and returns the others. A list that
- * only comes along with images does not replace one that the user has given.
+ * Loads the list among the `skipped` files, and deletes it from them. A list that comes along with
+ * images does not replace one that the user has given for those images.
  */
-export function takeList(others, hasImages) {
-  const lists = others.filter((other) => LIST_NAME.test(other.name) && !isFromFolder(other));
-  if (lists.length !== 1 || (hasImages && hasRecipients())) return others;
-  useSource(lists[0]);
-  return others.filter((other) => other !== lists[0]);
+export function takeList(skipped, hasImages) {
+  const named = [...skipped.keys()].filter((other) => !isFromFolder(other) && !other.name.startsWith(".") && LIST_NAME.test(other.name));
+  const lists = named.length ? named : [...skipped.keys()].filter((other) => LIST_IN_FOLDER.test(fullPathOf(other)));
+  if (lists.length === 1 && !(hasImages && hasRecipients() && !isUsed)) {
+    useSource(lists[0]);
+    skipped.delete(lists[0]);
+    return;
+  }
+  for (const list of lists) skipped.set(list, "to use it as the list of recipients, drop it alone");
 }
 
 export function startRecipients() {

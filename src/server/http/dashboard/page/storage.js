@@ -1,5 +1,4 @@
-// Keeps marked copies on the browser's disk, because a batch may not fit into memory. Also
-// remembers the record id of each copy, so that a repeated batch makes no second record. Start at
+// Keeps marked copies on the browser's disk, because a batch may not fit into memory. Start at
 // `storeCopy`.
 //
 // Each page has its own IndexedDB database, which it keeps open. A browser deletes a database only
@@ -10,9 +9,6 @@ import { newId } from "./api.js";
 
 const DATABASE_PREFIX = "stegcluster.copies.";
 const STORE = "copies";
-const ID_PREFIX = "stegcluster.record.";
-/** A batch that is repeated later than this gets new records. */
-const ID_AGE_MAX_MS = 7 * 24 * 3600 * 1000;
 
 /** The browser cannot store a copy, or has lost one. */
 export class StorageError extends Error {
@@ -23,8 +19,6 @@ export class StorageError extends Error {
     this.isFull = isFull;
   }
 }
-
-// ---- Copies ----
 
 /** A promise of this page's database, or null if it is not open. */
 let database = null;
@@ -74,49 +68,13 @@ export async function loadCopy(key) {
   return blob;
 }
 
-// ---- Record ids ----
-
-/** Holds the ids if `localStorage` is full or blocked. They then last until the page is closed. */
-const unsavedIds = new Map();
-
-/**
- * Returns the id of the record for the copy `key`. It stays the same in other tabs and after a
- * reload.
- */
-export function recordIdFor(key) {
-  try {
-    return unsavedIds.get(key) ?? localStorage.getItem(ID_PREFIX + key) ?? renewRecordId(key);
-  } catch {
-    return renewRecordId(key);
-  }
-}
-
-/** Replaces the id for the copy `key`, and returns the new one. */
-export function renewRecordId(key) {
-  const id = newId();
-  try {
-    localStorage.setItem(ID_PREFIX + key, id);
-    unsavedIds.delete(key);
-  } catch {
-    unsavedIds.set(key, id);
-  }
-  return id;
-}
-
-// ---- Cleaning up ----
-
-/** Returns when a UUIDv7 was made, from its first 48 bits. */
-const createdMs = (id) => parseInt(id.replace("-", "").slice(0, 12), 16);
-
-/** Deletes the copies of closed pages, and old record ids. */
+/** Deletes the copies of closed pages, and the record ids that version 0.8.0 has stored. */
 export async function cleanStorage() {
   try {
     for (const { name } of await indexedDB.databases()) {
       if (name.startsWith(DATABASE_PREFIX)) indexedDB.deleteDatabase(name);
     }
-    for (const [name, id] of Object.entries(localStorage)) {
-      if (name.startsWith(ID_PREFIX) && Date.now() - createdMs(id) > ID_AGE_MAX_MS) localStorage.removeItem(name);
-    }
+    for (const name of Object.keys(localStorage)) if (name.startsWith("stegcluster.record.")) localStorage.removeItem(name);
   } catch {
     // The browser blocks this site's storage, so there is nothing to delete.
   }

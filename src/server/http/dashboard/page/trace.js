@@ -49,6 +49,7 @@ let shown = null;
 
 async function trace({ signal, progress, show }) {
   const query = { file: upload.file, isStale: mustReadStale(), signal, progress };
+  await originals.check();
   const { response, sent, notes } = await traceWithOriginals(query, originals.files);
   signal.throwIfAborted();
   shown = { query, sent, hasOriginals: originals.files.length > 0 };

@@ -5,8 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use itertools::Itertools as _;
 use stegcluster_api::record::Title;
 
-use crate::files::is_stdio;
-use crate::image::batch::BatchImage;
+use crate::selection::ChosenImage;
 
 /// The part of an image's path that may enter the ledger. The title has the last `shown` components.
 struct TitlePath {
@@ -16,7 +15,7 @@ struct TitlePath {
 }
 
 impl TitlePath {
-    fn new(BatchImage { path, root }: &BatchImage, working_dir: &Path) -> Self {
+    fn new(ChosenImage { path, root }: &ChosenImage, working_dir: &Path) -> Self {
         let file = normalized(&working_dir.join(path));
         let root = root.as_ref().map(|root| normalized(&working_dir.join(root)));
         let depth_below = |dir: &Path| file.strip_prefix(dir).map_or(0, |it| it.iter().count());
@@ -49,13 +48,7 @@ fn normalized(path: &Path) -> PathBuf {
 
 /// Returns a title for each image: its path below the directory argument, or else its file name.
 /// Images that would share a title get further directories, and then a number.
-pub fn default_titles(images: &[BatchImage]) -> Vec<Option<Title>> {
-    // If the working directory is unknown, no image is below it.
-    let working_dir = std::env::current_dir().unwrap_or_else(|_| "/dev/null".into());
-    titles_in(&working_dir, images)
-}
-
-fn titles_in(working_dir: &Path, images: &[BatchImage]) -> Vec<Option<Title>> {
+pub fn default_titles(working_dir: &Path, images: &[ChosenImage]) -> Vec<Option<Title>> {
     let mut paths = images.iter().map(|image| TitlePath::new(image, working_dir)).collect_vec();
     let files_by_text = loop {
         // One file that was named twice needs no longer title.
@@ -72,10 +65,10 @@ fn titles_in(working_dir: &Path, images: &[BatchImage]) -> Vec<Option<Title>> {
             path.shown += 1;
         }
     };
-    let title = |(image, path): (&BatchImage, TitlePath)| {
+    let title = |(image, path): (&ChosenImage, TitlePath)| {
         let text = path.text();
         match files_by_text[&text].iter().position(|file| *file == path.file)? {
-            _ if is_stdio(&image.path) => None,
+            _ if image.is_piped() => None,
             0 => Title::from_path(&text),
             earlier => Title::from_path(&format!("{text} ({})", earlier + 1)),
         }
@@ -92,11 +85,11 @@ mod tests {
         let (images, expected): (Vec<_>, Vec<_>) = cases
             .iter()
             .map(|&(path, root, title)| {
-                let image = BatchImage { path: path.into(), root: root.map(Into::into) };
+                let image = ChosenImage { path: path.into(), root: root.map(Into::into) };
                 (image, title.map(|it| it.parse::<Title>().unwrap()))
             })
             .unzip();
-        assert_eq!(titles_in(Path::new(working_dir), &images), expected);
+        assert_eq!(default_titles(Path::new(working_dir), &images), expected);
     }
 
     #[test]

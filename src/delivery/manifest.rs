@@ -1,15 +1,13 @@
 //! Reads and writes the CSV text of a manifest. A user may have saved it from a spreadsheet.
 
-use std::path::Path;
-
-use anyhow::{Context as _, Result, ensure};
 use itertools::Itertools as _;
-use stegcluster_delivery::file_name::starts_formula;
+use stegcluster_api::mail_address::split_mailbox;
 
-use crate::files::{self, EscapedPath as _};
+use crate::file_name::starts_formula;
+use crate::recipients::ListedRecipient;
 
 /// The largest manifest. That is about as many rows as a cluster can have records.
-const BYTES_MAX: u64 = 2 << 30;
+pub const BYTES_MAX: u64 = 2 << 30;
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const DELIMITERS: [u8; 3] = *b",;\t";
 /// Without it, Excel reads the file in the code page of Windows.
@@ -18,24 +16,58 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// new cell after each of these.
 const CELL_ENDS: [char; 4] = [';', '\t', '\r', '\n'];
 
-/// A file that has the name of a manifest, but not its header.
+/// Why a manifest cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-#[error("its first line lacks the columns {}", HEADER.join(","))]
-pub struct ForeignFile;
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ManifestError {
+    /// The file has only the name of a manifest.
+    #[error("its first line lacks the columns {}", HEADER.join(","))]
+    Foreign,
+    #[error("line {0} lacks a cell, or has too many")]
+    RowLength(u64),
+    #[error("a manifest has at most {BYTES_MAX} bytes; use another --out")]
+    TooLarge,
+    #[error(transparent)]
+    Csv(#[from] csv::Error),
+}
+
+type Result<T> = std::result::Result<T, ManifestError>;
 
 /// One copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
+    /// The name, with which a mail merge greets the recipient.
     pub recipient: String,
+    /// Empty if the recipient has no address.
     pub email: String,
     /// The path below the manifest's directory. Empty if that path has another copy by now.
     pub file: String,
+    /// The id of the copy's record.
     pub record: String,
     /// The cells of the columns that the user has added, as they were written.
     pub added: Vec<String>,
 }
 
 impl Row {
+    /// Returns the row of the copy for `to` at the path `file`.
+    pub fn new(to: &ListedRecipient, file: &str, record: &str) -> Self {
+        Self {
+            recipient: to.recipient.name().to_owned(),
+            email: to.email.clone().unwrap_or_default(),
+            file: file.to_owned(),
+            record: record.to_owned(),
+            added: Vec::new(),
+        }
+    }
+
+    /// Returns the recipient's name. In a stored manifest, that of a namesake includes the address.
+    pub fn name(&self) -> &str {
+        match split_mailbox(&self.recipient) {
+            Some((name, _)) if !name.is_empty() => name,
+            _ => &self.recipient,
+        }
+    }
+
     fn is_ascii(&self) -> bool {
         let own = [&self.recipient, &self.email, &self.file];
         own.into_iter().chain(&self.added).all(|cell| cell.is_ascii())
@@ -52,17 +84,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// Returns no rows if the file at `path` is missing or blank.
-    pub fn read(path: &Path) -> Result<Self> {
-        if !path.exists() {
-            return Ok(Self::default());
-        }
-        Self::parse(&files::read_text(path, BYTES_MAX)?).with_context(|| {
-            format!("{} is no manifest; correct or rename that file", path.escaped())
-        })
-    }
-
-    fn parse(text: &str) -> Result<Self> {
+    /// Returns no rows if `text` is blank.
+    pub fn parse(text: &str) -> Result<Self> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
@@ -85,7 +108,9 @@ impl Table {
             };
             let row = |cells: csv::StringRecord| {
                 let line = cells.position().map_or(0, csv::Position::line);
-                ensure!(cells.len() == titles.len(), "line {line} lacks a cell, or has too many");
+                if cells.len() != titles.len() {
+                    return Err(ManifestError::RowLength(line));
+                }
                 // Only a path may begin or end with a space.
                 let trimmed = [recipient, email, record].map(|at| from_text(cells[at].trim()));
                 let [recipient, email, record] = trimmed;
@@ -94,15 +119,20 @@ impl Table {
             };
             return Ok(Self { added_titles: added(&titles), rows: lines.map(row).try_collect()? });
         }
-        Err(ForeignFile.into())
+        Err(ManifestError::Foreign)
+    }
+
+    /// Returns the first line of the file.
+    pub(crate) fn header(&self) -> Result<Vec<u8>> {
+        let start = if self.is_ascii(self.rows.len()) { "" } else { BYTE_ORDER_MARK };
+        let mut writer = csv::Writer::from_writer(start.as_bytes().to_vec());
+        writer.write_record(HEADER.into_iter().chain(self.added_titles.iter().map(|it| &**it)))?;
+        into_bytes(writer)
     }
 
     /// Returns the whole file.
     pub fn to_file(&self) -> Result<Vec<u8>> {
-        let start = if self.is_ascii(self.rows.len()) { "" } else { BYTE_ORDER_MARK };
-        let mut writer = csv::Writer::from_writer(start.as_bytes().to_vec());
-        writer.write_record(HEADER.into_iter().chain(self.added_titles.iter().map(|it| &**it)))?;
-        let file = [writer.into_inner()?, self.lines_from(0)?].concat();
+        let file = [self.header()?, self.lines_from(0)?].concat();
         check_size(file.len() as u64)?;
         Ok(file)
     }
@@ -120,7 +150,7 @@ impl Table {
             let added = added.iter().cloned().pad_using(self.added_titles.len(), |_| String::new());
             writer.write_record(own.into_iter().chain(added))?;
         }
-        Ok(writer.into_inner()?)
+        into_bytes(writer)
     }
 
     /// Returns true if the header and the first `count` rows need no byte order mark.
@@ -130,14 +160,16 @@ impl Table {
     }
 }
 
-/// Checks that a manifest of this size can be read again.
-pub fn check_size(bytes: u64) -> Result<()> {
-    ensure!(bytes <= BYTES_MAX, "a manifest has at most {BYTES_MAX} bytes; use another --out");
-    Ok(())
+fn into_bytes(writer: csv::Writer<Vec<u8>>) -> Result<Vec<u8>> {
+    Ok(writer.into_inner().map_err(|error| csv::Error::from(error.into_error()))?)
 }
 
-/// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the
-/// dashboard's `delivery.js` does the same.
+/// Checks that a manifest of this size can be read again.
+pub fn check_size(bytes: u64) -> Result<()> {
+    if bytes > BYTES_MAX { Err(ManifestError::TooLarge) } else { Ok(()) }
+}
+
+/// Makes a spreadsheet show `cell` as text, wherever it splits the row.
 fn as_text(cell: &str) -> String {
     let escape = |part: &str| if starts_formula(part) { format!("'{part}") } else { part.into() };
     cell.split_inclusive(CELL_ENDS).map(escape).collect()
@@ -170,7 +202,7 @@ mod tests {
             for separator in DELIMITERS {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.delimiter(separator).flexible(true).from_reader(&file[..]);
-                for read in reader.into_records().map(Result::unwrap) {
+                for read in reader.into_records().map(csv::Result::unwrap) {
                     let is_formula = |it: &str| it.trim_start().starts_with(['=', '+', '-', '@']);
                     assert!(!read.iter().any(is_formula), "{read:?}");
                 }

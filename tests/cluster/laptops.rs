@@ -200,7 +200,9 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
         machines.check("n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, &[part])
     };
     on_stranger("records list", 1, "this cluster is private");
-    let refused = on_stranger("mark photo.jpg --for Ida", 1, "--open");
+    // A named file is looked up first, so it is refused before its upload. A piped one is sent.
+    on_stranger("mark photo.jpg --for Ida", 1, "--open");
+    let refused = on_stranger("mark - --for Ida --out copies <photo.jpg", 1, "--open");
     assert!(refused.contains("is not encrypted"), "{refused}");
     on_stranger("status", 0, "healthy:");
     on_stranger("bench --clients 2 --reqs 5 --mode roundtrip", 0, "PASS: all");

@@ -10,6 +10,9 @@ pub enum Loss {
     /// All frames or pages but the first.
     #[display("the file has several frames or pages, and only the first was used")]
     Frames,
+    /// Images that have the sizes of a pyramid, but no such label. They could be pages.
+    #[display("the file's further images were left out, as smaller versions of the first")]
+    Pyramid,
     /// The further views of one scene, such as the second image of a stereo pair.
     #[display("the photo has several views, and only the first was used")]
     Views,
@@ -24,6 +27,9 @@ pub enum Loss {
         "the colours were converted to sRGB, because a messenger's conversion would destroy the secret"
     )]
     WideGamut,
+    /// A tone curve that is far from that of sRGB, such as linear light.
+    #[display("the tone curve was converted to that of sRGB, in which a watermark is evenly faint")]
+    ToneCurve,
     /// The high dynamic range of the samples.
     #[display("the HDR colours were converted to standard dynamic range")]
     Hdr,
@@ -74,8 +80,10 @@ pub enum Loss {
 impl From<&Loss> for Warning {
     fn from(loss: &Loss) -> Self {
         let (code, remedy) = match loss {
-            Loss::Frames | Loss::Views => ("frames_ignored", None),
-            Loss::Cmyk | Loss::Lab | Loss::WideGamut => ("converted_to_srgb", None),
+            Loss::Frames | Loss::Pyramid | Loss::Views => ("frames_ignored", None),
+            Loss::Cmyk | Loss::Lab | Loss::WideGamut | Loss::ToneCurve => {
+                ("converted_to_srgb", None)
+            }
             Loss::Hdr | Loss::GainMap => ("hdr_removed", None),
             Loss::Video => ("video_removed", None),
             Loss::C2pa => ("c2pa_removed", None),

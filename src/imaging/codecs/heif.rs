@@ -33,7 +33,13 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     // A gain map's derived image is the same picture once more.
     let is_picture =
         |id: &ItemId| !heif.items.iter().any(|it| it.id == *id && it.item_type.0 == *b"tmap");
-    let has_more = heif.top_level_image_ids().into_iter().filter(is_picture).count() > 1;
+    let sizes = heif.top_level_image_ids().into_iter().filter(is_picture);
+    let sizes = sizes.map(|id| container.properties(id).find_map(declared_size));
+    let first = container.properties(heif.primary_id).find_map(declared_size);
+    let is_page = |size: &Option<[u32; 2]>| {
+        size.zip(first).is_none_or(|(size, first)| !super::is_reduced_version(size, first))
+    };
+    let has_more = sizes.filter(is_page).count() > 1;
     let are_views = has_more && has_group_of_views(file);
     header.note(Loss::Frames, has_track(file) || (has_more && !are_views));
     header.note(Loss::Views, are_views);
@@ -507,6 +513,11 @@ impl<'a> Container<'a> {
         }
         Ok(())
     }
+}
+
+fn declared_size(property: &Property) -> Option<[u32; 2]> {
+    let &Property::ImageSize { width, height } = property else { return None };
+    Some([width, height])
 }
 
 /// Returns the URN in an `auxC` property, and an empty string for any other property.

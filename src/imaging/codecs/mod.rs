@@ -85,6 +85,20 @@ impl Header {
     }
 }
 
+/// A larger image is no thumbnail, and may be a page.
+#[cfg(feature = "heavy-codecs")]
+const THUMBNAIL_SIDE_MAX: u32 = 256;
+
+/// Returns true if an image of this `size` is a thumbnail of the `first` one in its file, or a
+/// level of its pyramid. Not every writer labels those.
+#[cfg(feature = "heavy-codecs")]
+fn is_reduced_version(size: [u32; 2], first: [u32; 2]) -> bool {
+    let is_thumbnail = (0..2).all(|i| size[i] <= THUMBNAIL_SIDE_MAX.min(first[i].div_ceil(2)));
+    // Each level halves the sides, and may round them.
+    let is_level = |halvings: u32| (0..2).all(|i| size[i].abs_diff(first[i] >> halvings) <= 1);
+    is_thumbnail || (1..u32::BITS).any(is_level) && size != first
+}
+
 /// The metadata of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Metadata {

@@ -313,3 +313,26 @@ fn other_pixels_have_another_pixel_digest() {
         }
     }
 }
+
+#[test]
+fn thumbnail_and_pyramid_are_no_pages() {
+    use tiff::encoder::{TiffEncoder, colortype::Gray8};
+
+    for (later_sizes, is_page) in [
+        (&[[451, 300], [226, 150]][..], false),
+        (&[[160, 120]], false),
+        (&[[901, 600]], true),
+        (&[[637, 424]], true),
+        (&[[300, 200]], true),
+        (&[[160, 120], [300, 300]], true),
+    ] {
+        let mut file = std::io::Cursor::new(Vec::new());
+        let mut encoder = TiffEncoder::new(&mut file).unwrap();
+        for &[width, height] in [[901, 600]].iter().chain(later_sizes) {
+            let samples = vec![0; (width * height) as usize];
+            encoder.write_image::<Gray8>(width, height, &samples).unwrap();
+        }
+        let losses = ImageFile::open(file.get_ref()).unwrap().losses();
+        assert_eq!(losses.contains(&Loss::Frames), is_page, "{later_sizes:?}");
+    }
+}

@@ -73,7 +73,12 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     header.coded_sha256 = page.coded_digest(file);
     header.orientation =
         page.number(Tag::Orientation).and_then(|tag| u8::try_from(tag).ok()).unwrap_or(1);
-    header.note(Loss::Frames, page.has_more_pages());
+    let sizes = page.unlabelled_sizes();
+    let first = [page.shape.width, page.shape.height];
+    let has_pages = sizes.iter().any(|&size| !super::is_reduced_version(size, first));
+    let has_large_images = sizes.iter().flatten().any(|&side| side > super::THUMBNAIL_SIDE_MAX);
+    header.note(Loss::Frames, has_pages);
+    header.note(Loss::Pyramid, has_large_images && !has_pages);
     header.metadata.icc_profile = page.bytes(TAG_ICC_PROFILE);
     header.metadata.xmp = page.bytes(TAG_XMP);
     header.metadata.exif = page.exif();
@@ -327,10 +332,14 @@ impl<'a> Page<'a> {
         value.ok().flatten().unwrap_or(0)
     }
 
-    /// Returns true if a later image is neither a thumbnail nor a mask.
-    fn has_more_pages(&mut self) -> bool {
+    /// Returns the size of each later image that is labelled neither as reduced nor as a mask.
+    fn unlabelled_sizes(&mut self) -> Vec<[u32; 2]> {
         let directories = self.later_directories();
-        directories.iter().any(|directory| self.number_in(directory, Tag::NewSubfileType) & 5 == 0)
+        let size = |directory: &tiff::Directory| {
+            let size = [Tag::ImageWidth, Tag::ImageLength].map(|it| self.number_in(directory, it));
+            (self.number_in(directory, Tag::NewSubfileType) & 5 == 0).then_some(size)
+        };
+        directories.iter().filter_map(size).collect()
     }
 
     /// Returns true if the first image is only a preview of sensor data.

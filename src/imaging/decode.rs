@@ -17,7 +17,9 @@ use super::codecs::{self, Header, Metadata};
 use super::format::{FileFormat, sniff};
 use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
-use super::metadata::{ImageMetadata, container_losses, png_metadata_bytes, reading_bytes};
+use super::metadata::{
+    ImageMetadata, container_losses, jpeg_has_unusual_curve, png_metadata_bytes, reading_bytes,
+};
 use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
@@ -86,6 +88,8 @@ pub struct ImageInfo {
     pub is_lossy: bool,
     /// True if the image has an alpha channel.
     pub has_alpha: bool,
+    /// True for a JPEG in linear light, for example. A watermark needs its pixels.
+    pub has_unusual_curve: bool,
     /// True if the cover cache holds the coefficients of this JPEG, or of one made from this image.
     pub dct_cached: bool,
 }
@@ -107,6 +111,7 @@ impl ImageInfo {
             is_jpeg: false,
             is_lossy: false,
             has_alpha: shape.alpha,
+            has_unusual_curve: false,
             dct_cached: false,
         }
     }
@@ -349,6 +354,7 @@ impl<'a> ImageFile<'a> {
             file_bytes: self.file.len() as u64,
             is_jpeg: is_jpeg(self.file),
             is_lossy: self.is_lossy(),
+            has_unusual_curve: jpeg_has_unusual_curve(self.file),
             ..ImageInfo::new(&self.shape(), false)
         }
     }
@@ -441,7 +447,7 @@ impl<'a> ImageFile<'a> {
         self.header.shape
     }
 
-    /// Reads the file's colour information and its allow-listed metadata. They are adjusted for the
+    /// Reads the file's colour information and its metadata. They are adjusted for the
     /// upright image that [`Self::decode_upright`] returns.
     pub fn metadata(&mut self) -> ImageMetadata {
         let is_grey = self.shape().colours == 1;
@@ -454,6 +460,7 @@ impl<'a> ImageFile<'a> {
                 ImageMetadata::from_parts(self.file, profile, exif, xmp, is_grey)
             }
         };
+        metadata.add_ai_label(self.file);
         if swaps_axes(self.orientation()) {
             metadata.swap_axes();
         }

@@ -10,6 +10,7 @@ mod encode;
 mod file;
 mod frame;
 mod huffman;
+mod refine;
 mod samples;
 pub(crate) mod segments;
 mod tables;

@@ -1,6 +1,7 @@
 //! Finds what is attached to an image: gain maps, videos, further frames and C2PA manifests. Also
 //! keeps a stego JPEG's references to them correct.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -8,6 +9,7 @@ use memchr::memmem;
 
 use super::bytes::{be32, contains_any};
 use super::chunks::{SIGNATURE, stored_chunks};
+use super::fields::{Fields, Property};
 use super::ifd::{FIRST_POINTER, Tiff};
 use crate::jpeg::segments::{APP1, APP2, APP11, EOI, SOI, SOS, Segment, segments};
 use crate::loss::Loss;
@@ -59,6 +61,38 @@ pub(crate) fn container_losses(file: &[u8]) -> Vec<Loss> {
     }
     report(Loss::C2pa, contains_any(file, &[C2PA_BOX, C2PA_LINK.as_bytes()]));
     losses
+}
+
+/// Adds the label "made by AI" from the C2PA manifest of `file`, unless the XMP has a label. The
+/// manifest is only searched. If it also names a photo or a placed image, the label is "composite".
+pub(super) fn add_ai_label(file: &[u8], fields: &mut Fields) {
+    const VOCABULARY: &str = "http://cv.iptc.org/newscodes/digitalsourcetype/";
+    const GENERATED: &str = "trainedAlgorithmicMedia";
+    const COMPOSITE: &str = "compositeWithTrainedAlgorithmicMedia";
+    let Some(manifest) = manifest(file) else { return };
+    let has = |term: &str| {
+        let address = format!("{}{term}", &VOCABULARY["http".len()..]);
+        contains_any(&manifest, &[address.as_bytes()])
+    };
+    if !has(GENERATED) && !has(COMPOSITE) {
+        return;
+    }
+    let has_parts = has("digitalCapture") || contains_any(&manifest, &[b"c2pa.placed"]);
+    let term = if has(COMPOSITE) || has_parts { COMPOSITE } else { GENERATED };
+    fields.add(Property::DigitalSourceType, [format!("{VOCABULARY}{term}")]);
+}
+
+/// Returns bytes that contain the C2PA manifest of `file`, if it has one.
+fn manifest(file: &[u8]) -> Option<Cow<'_, [u8]>> {
+    /// Each segment repeats `JP`, two numbers, and the size and the type of its box.
+    const PART_HEADER_BYTES: usize = 16;
+    let start = memmem::find(file, C2PA_BOX)?;
+    if !file.starts_with(&[0xff, SOI]) {
+        return Some(file[start..].into());
+    }
+    let parts = header(file).filter(|segment| segment.kind == APP11);
+    let parts = parts.filter_map(|segment| segment.content(file).get(PART_HEADER_BYTES..));
+    Some(parts.flatten().copied().collect())
 }
 
 /// Iterates over the type and content of the top-level boxes (ISO 14496-12, 4.2).

@@ -3,14 +3,11 @@
 use std::borrow::Cow;
 
 use super::fields::Fields;
-use super::ifd::{FIRST_POINTER, Tiff};
+use super::ifd::{FIRST_POINTER, IPTC_TAGS, Tiff, XMP_TAG};
 use super::{exif, iptc, xmp};
 
 /// Maximum number of blocks of one kind that are read.
 const BLOCKS_MAX: usize = 4;
-/// The TIFF tags with an XMP packet, with IPTC datasets, and with Photoshop resources.
-const XMP_TAG: u16 = 0x02bc;
-const IPTC_TAGS: [u16; 2] = [0x83bb, 0x8649];
 
 /// The blocks of metadata in a file, without the headers of its format.
 #[derive(Default)]

@@ -7,6 +7,11 @@ pub(super) fn be32(bytes: &[u8], at: usize) -> Option<usize> {
     usize::try_from(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?)).ok()
 }
 
+/// Returns the `s15Fixed16Number` at the offset `at`.
+pub(super) fn fixed(data: &[u8], at: usize) -> Option<f32> {
+    Some(i32::from_be_bytes(*data.get(at..)?.first_chunk()?) as f32 / 65536.0)
+}
+
 /// Returns true if one of the `needles` occurs in `bytes`.
 pub(super) fn contains_any(bytes: &[u8], needles: &[&[u8]]) -> bool {
     needles.iter().any(|needle| memmem::find(bytes, needle).is_some())

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::ZlibEncoder;
+use itertools::Itertools as _;
 
 use super::blocks::Blocks;
 use super::bytes::{be32, decode_text};
@@ -59,6 +60,14 @@ impl Chunk {
         let mut encoder = ZlibEncoder::new(b"_\0\0".to_vec(), Compression::default());
         let content = encoder.write_all(profile).and_then(|()| encoder.finish());
         Self { kind: *b"iCCP", content: content.expect("writing to a Vec cannot fail") }
+    }
+
+    /// Creates a `tEXt` chunk with a Photoshop resource, in the form that [`raw_profile`] reads.
+    pub(super) fn iptc(resource: &[u8]) -> Self {
+        let line = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).join("");
+        let lines = resource.chunks(36).map(line).join("\n");
+        let text = format!("Raw profile type iptc\0\niptc\n{:8}\n{lines}\n", resource.len());
+        Self { kind: *b"tEXt", content: text.into_bytes() }
     }
 
     /// Creates an `iTXt` chunk with an XMP packet.

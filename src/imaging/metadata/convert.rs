@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::attachments::add_ai_label;
 use super::blocks::Blocks;
 use super::bytes::be32;
 use super::chunks::{Chunk, colour_chunks, inflate_profile, read_fields, stored_chunks};
@@ -11,13 +12,13 @@ use super::ifd::Tiff;
 use super::jpeg::{self, RawMetadata};
 use super::policy::{MetadataPolicy, OutputKind};
 use super::rgb_space::RgbSpace;
-use super::{icc, xmp};
+use super::tone_curve::{ToneCurves, with_srgb_curve};
+use super::{icc, iptc, xmp};
 use crate::colour::Cicp;
 use crate::loss::Loss;
 use crate::riff::{lossy_frame_size, webp_chunks};
 
-/// The allow-listed metadata of a decoded image. It has no orientation, because the image is
-/// upright.
+/// The metadata of a decoded image. It has no orientation, because the image is upright.
 #[derive(Debug, Clone, Default)]
 pub struct ImageMetadata {
     /// What affects rendering, as PNG chunks: no other format can state all of it.
@@ -66,6 +67,11 @@ impl ImageMetadata {
             }
         }
         Self { colour, fields }
+    }
+
+    /// Adds what the C2PA manifest of `file` says about AI.
+    pub(crate) fn add_ai_label(&mut self, file: &[u8]) {
+        add_ai_label(file, &mut self.fields);
     }
 
     /// Exchanges the horizontal and the vertical resolution, for an image that is rotated.
@@ -119,6 +125,10 @@ impl ImageMetadata {
         let mut chunks = self.colour.clone();
         chunks.extend(exif.map(|content| Chunk { kind: *b"eXIf", content }));
         chunks.extend(xmp::write(&self.fields).as_deref().map(Chunk::xmp));
+        // The XMP has all allow-listed fields, but no name for some of IPTC's other ones.
+        if !self.fields.entered.iptc.is_empty() {
+            chunks.extend(iptc::write(&self.fields).as_deref().map(Chunk::iptc));
+        }
         chunks
     }
 
@@ -206,6 +216,46 @@ impl ImageMetadata {
         self.colour.retain(|chunk| chunk.kind == *b"pHYs");
         self.fields.colour_space = ColourSpace::Srgb;
         Some(space)
+    }
+
+    /// Returns the tone curves of the samples, if they are far from that of sRGB, as in linear
+    /// light. The metadata then declares the curve of sRGB, so the caller must convert the samples.
+    pub fn take_tone_curves(&mut self) -> Option<ToneCurves> {
+        /// PNG states the inverse of a gamma, times this number.
+        const GAMMA_SCALE: f32 = 100_000.0;
+        const SRGB_GAMMA: u32 = 45_455;
+        const SRGB_TRANSFER: u8 = 13;
+        let profile = self.profile();
+        // The PNG standard gives the chunks this precedence.
+        let curves = if self.colour_chunk(b"cICP").is_some() {
+            ToneCurves::from_profile(&self.cicp_profile()?)?
+        } else if let Some(profile) = &profile {
+            ToneCurves::from_profile(profile)?
+        } else if self.colour_chunk(b"sRGB").is_some() {
+            return None;
+        } else {
+            let inverse = be32(self.colour_chunk(b"gAMA")?, 0).filter(|inverse| *inverse > 0)?;
+            ToneCurves::from_gamma(GAMMA_SCALE / inverse as f32)?
+        };
+        for chunk in &mut self.colour {
+            match (&chunk.kind, &profile) {
+                (b"cICP", _) => chunk.content[1] = SRGB_TRANSFER,
+                (b"gAMA", _) => chunk.content = SRGB_GAMMA.to_be_bytes().into(),
+                (b"iCCP", Some(profile)) => *chunk = Chunk::profile(&with_srgb_curve(profile)),
+                _ => {}
+            }
+        }
+        Some(curves)
+    }
+
+    /// Returns about how many levels of sRGB one level of the samples spans, up to diffuse white.
+    pub fn level_size(&self) -> f32 {
+        match self.colour_chunk(b"cICP") {
+            // The transfer functions PQ and HLG.
+            Some([_, 16, ..]) => 2.5,
+            Some([_, 18, ..]) => 1.4,
+            _ => 1.0,
+        }
     }
 
     /// Returns a profile for the codes in a PNG's `cICP` chunk, unless they mean HDR or a narrow

@@ -5,8 +5,10 @@ use std::io::Cursor;
 use ::exif::experimental::Writer;
 use ::exif::{Context, DateTime, Exif, Field, In, Reader, Tag, Value};
 use image::metadata::Orientation;
+use itertools::Itertools as _;
 
 use super::bytes::decode_text;
+use super::entered_exif;
 use super::fields::{ColourSpace, Fields, Property};
 use super::ifd::{EXIF_POINTER, FIRST_POINTER, GPS_POINTER, Tiff};
 use crate::loss::Loss;
@@ -56,6 +58,7 @@ const OTHER_TAGS: [Tag; 7] = [
 
 /// Adds the fields of a TIFF structure to `fields`. If it is corrupt, adds what is left of it.
 pub(super) fn read(block: &[u8], fields: &mut Fields) {
+    entered_exif::read(block, &mut fields.entered);
     let Some(exif) = parse(block, fields) else { return fields.report(Loss::Caption) };
     for (property, tag) in TEXT_TAGS {
         match value(&exif, tag) {
@@ -265,7 +268,9 @@ pub(super) enum Target {
 /// Returns a TIFF structure that fits in a JPEG segment. Returns `None` if it would say only what
 /// viewers assume anyway.
 pub(super) fn write(fields: &Fields, target: Target) -> Option<Vec<u8>> {
-    let mut tags = content_tags(fields);
+    let entered = fields.entered.exif.iter().filter(|field| !is_blank(&field.value));
+    let mut tags = Vec::from_iter(entered.map(|field| (field.tag, field.value.clone())));
+    tags.extend(content_tags(fields));
     let has_resolution = match target {
         Target::Jpeg { has_resolution, orientation, .. } => {
             if orientation != Orientation::NoTransforms {
@@ -298,13 +303,20 @@ pub(super) fn write(fields: &Fields, target: Target) -> Option<Vec<u8>> {
             (Tag::PixelYDimension, Value::Short(vec![height])),
         ]);
     }
-    let tags = tags.into_iter().map(|(tag, value)| Field { tag, ifd_num: In::PRIMARY, value });
+    let tags = tags.into_iter().unique_by(|(tag, _)| *tag);
+    let tags = tags.map(|(tag, value)| Field { tag, ifd_num: In::PRIMARY, value });
     let tags: Vec<Field> = tags.collect();
     let mut writer = Writer::new();
     tags.iter().for_each(|field| writer.push_field(field));
     let mut block = Cursor::new(Vec::new());
-    writer.write(&mut block, false).expect("there are tags, and their types are known");
+    let written = writer.write(&mut block, fields.entered.is_little_endian);
+    written.expect("there are tags, and their types are known");
     Some(block.into_inner())
+}
+
+/// Many cameras write blank texts, which must not hide those of the XMP.
+fn is_blank(value: &Value) -> bool {
+    matches!(value, Value::Ascii(texts) if texts.iter().all(|text| text.trim_ascii().is_empty()))
 }
 
 /// Returns the tags for the texts, the date, the position and Adobe RGB.

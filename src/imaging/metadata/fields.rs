@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::entered::{Entered, TEXTS_BYTES_MAX};
 use super::geotag::has_geotag;
 use super::policy::{MetadataPolicy, OutputKind};
 use crate::loss::Loss;
 
-/// Maximum [`written_bytes`] of all texts together, so that each block fits in a JPEG segment.
-const TEXTS_BYTES_MAX: usize = 60_000;
 /// Covers the XML element around a text.
 const MARKUP_BYTES: usize = 32;
 /// Maximum number of a list's items that are examined. More would not fit anyway.
@@ -62,7 +61,8 @@ pub(super) enum ColourSpace {
     AdobeRgb,
 }
 
-/// The allow-listed fields of an image, apart from its colour profile and its orientation.
+/// The allow-listed fields of an image, apart from its colour profile and its orientation, and
+/// what else was entered.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fields {
     texts: BTreeMap<Property, Vec<String>>,
@@ -71,6 +71,8 @@ pub(super) struct Fields {
     pub colour_space: ColourSpace,
     /// The Exif tags of the GPS position.
     pub position: Vec<::exif::Field>,
+    /// Only a marked copy with the policy `Keep` gets these.
+    pub entered: Box<Entered>,
     /// What could not be read, or was removed.
     pub losses: Vec<Loss>,
 }
@@ -90,8 +92,7 @@ impl Fields {
             Property::Creator | Property::Keywords => ITEMS_MAX,
             _ => 1,
         };
-        let mut total_bytes: usize =
-            self.texts.values().flatten().map(|text| written_bytes(text)).sum();
+        let mut total_bytes = self.written_bytes();
         let texts = texts.into_iter().map(|text| without_controls(&text).trim().to_owned());
         for text in texts.filter(|text| !text.is_empty()).take(count_max) {
             if self.texts(property).contains(&text) {
@@ -104,6 +105,10 @@ impl Fields {
             total_bytes += written_bytes(&text);
             self.texts.entry(property).or_default().push(text);
         }
+    }
+
+    fn written_bytes(&self) -> usize {
+        self.texts.values().flatten().map(|text| written_bytes(text)).sum()
     }
 
     /// Like [`Self::add`], but overrides an earlier source.
@@ -131,6 +136,11 @@ impl Fields {
     /// the position of a marked copy that keeps its other fields.
     pub fn filtered(&self, output: OutputKind, policy: MetadataPolicy) -> Self {
         let mut kept = self.clone();
+        if (output, policy) != (OutputKind::MarkedCopy, MetadataPolicy::Keep) {
+            *kept.entered = Entered::default();
+        } else if !kept.entered.shrink_to(TEXTS_BYTES_MAX - self.written_bytes()) {
+            kept.report(Loss::Caption);
+        }
         if output == OutputKind::StegoImage {
             kept.texts.retain(|property, _| !property.is_only_for_copies());
         }
@@ -177,7 +187,7 @@ impl Fields {
 
     /// Returns the size of the texts.
     pub fn bytes(&self) -> usize {
-        self.texts.values().flatten().map(String::len).sum()
+        self.texts.values().flatten().map(String::len).sum::<usize>() + self.entered.bytes()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Checks an ICC profile (ICC.1), and finds its tags. A profile is copied byte for byte, because
-//! programs recognise profiles by their checksum. Only [`anonymous`] changes one.
+//! programs recognise profiles by their checksum. Only [`anonymous`] and [`with_curves`] change
+//! one.
 
 use itertools::Itertools as _;
 
@@ -113,6 +114,37 @@ pub(super) fn anonymous(profile: &[u8]) -> Option<Vec<u8>> {
     out[..head.len()].copy_from_slice(&head);
     PERSONAL_HEADER_FIELDS.into_iter().for_each(|field| out[field].fill(0));
     Some(out)
+}
+
+/// Returns a [`checked`] profile in which each tone curve is `curve`. It gets a neutral name,
+/// because its own may speak of the earlier curves.
+pub(super) fn with_curves(profile: &[u8], curve: &[u8]) -> Vec<u8> {
+    const CHECKSUM: std::ops::Range<usize> = 84..100;
+    let mut out = profile.to_vec();
+    let mut append = |data: &[u8], bytes: usize| {
+        let offset = out.len().next_multiple_of(4);
+        out.resize(offset, 0);
+        out.extend(data);
+        out.resize(offset + bytes, 0);
+        [to_be32(offset), to_be32(bytes)].concat()
+    };
+    let curve = append(curve, curve.len());
+    let name = append(if profile[8] < 4 { NAME_V2 } else { NAME_V4 }, NAME_TAG_BYTES);
+    let table = out.get_mut(HEADER_BYTES + 4..profile.len()).unwrap_or_default();
+    let entries = table.as_chunks_mut::<ENTRY_BYTES>().0.iter_mut();
+    for entry in entries.take(be32(profile, HEADER_BYTES).unwrap_or(0)) {
+        match &entry[..4] {
+            [_, b'T', b'R', b'C'] => entry[4..].copy_from_slice(&curve),
+            b"desc" => entry[4..].copy_from_slice(&name),
+            // These codes would override the curves. Readers ignore an unknown tag.
+            b"cicp" => entry[..4].copy_from_slice(b"none"),
+            _ => {}
+        }
+    }
+    out[CHECKSUM].fill(0);
+    let size = to_be32(out.len());
+    out[..4].copy_from_slice(&size);
+    out
 }
 
 fn to_be32(number: usize) -> [u8; 4] {

@@ -3,6 +3,9 @@
 
 pub(super) const EXIF_POINTER: u16 = 0x8769;
 pub(super) const GPS_POINTER: u16 = 0x8825;
+/// The tags with an XMP packet, with IPTC datasets, and with Photoshop resources.
+pub(super) const XMP_TAG: u16 = 0x02bc;
+pub(super) const IPTC_TAGS: [u16; 2] = [0x83bb, 0x8649];
 /// Where the offset of the first image file directory (IFD) is stored.
 pub(super) const FIRST_POINTER: usize = 4;
 const ENTRY_BYTES: usize = 12;

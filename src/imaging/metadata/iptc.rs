@@ -1,7 +1,8 @@
 //! Reads and writes the allow-listed fields as IPTC-IIM datasets, which newsrooms still use.
 
 use super::bytes::{be32, decode_text};
-use super::fields::{Fields, Property};
+use super::entered::{Entered, is_encoded_data};
+use super::fields::{Fields, Property, without_controls};
 use crate::loss::Loss;
 
 /// The first byte of every dataset.
@@ -26,6 +27,14 @@ const DATASETS: [(Property, u8, usize); 9] = [
     (Property::Copyright, 116, 128),
     (Property::Caption, 120, 2000),
 ];
+
+/// The datasets that describe the original's file, or hold a preview of it. So do all from 200.
+const OUTDATED_DATASETS: [u8; 3] = [0, 125, 130];
+const PREVIEW_FORMAT: u8 = 200;
+/// The size of a dataset without its value.
+const HEADER_BYTES: usize = 5;
+/// A longer value needs an extended dataset, which few programs read.
+const VALUE_BYTES_MAX: usize = 0x7fff;
 
 struct Dataset<'a> {
     record: u8,
@@ -54,9 +63,31 @@ pub(super) fn read(block: &[u8], fields: &mut Fields) {
     let days = texts(DATE_CREATED).filter(is_set);
     fields.add(Property::Date, days.map(|day| [&day[..4], &day[4..6], &day[6..]].join("-")));
     let mut rest = datasets;
-    while take_dataset(&mut rest).is_some() {}
+    let is_first = fields.entered.iptc.is_empty();
+    while let Some(dataset) = take_dataset(&mut rest) {
+        if is_first {
+            add_entered(&dataset, &mut fields.entered);
+        }
+    }
     if !is_padding(rest) {
         fields.report(Loss::Caption);
+    }
+}
+
+fn add_entered(&Dataset { record, number, value }: &Dataset<'_>, entered: &mut Entered) {
+    let is_outdated = number >= PREVIEW_FORMAT || OUTDATED_DATASETS.contains(&number);
+    // Only binary data has a null byte before its end.
+    let is_binary = value.split_last().is_some_and(|(_, start)| start.contains(&0));
+    if record != APPLICATION || is_outdated || is_binary {
+        return;
+    }
+    // A character of Windows-1252 has up to three bytes in UTF-8.
+    if 3 * value.len() > VALUE_BYTES_MAX || !entered.iptc.has_room_for(value.len()) {
+        return entered.iptc.note_loss();
+    }
+    let text = without_controls(&decode_text(value)).trim().to_owned();
+    if !text.is_empty() && !is_encoded_data(&text) {
+        entered.iptc.push(HEADER_BYTES + text.len(), (number, text));
     }
 }
 
@@ -104,17 +135,20 @@ fn take_dataset<'a>(bytes: &mut &'a [u8]) -> Option<Dataset<'a>> {
 /// Returns a Photoshop resource that fits in a JPEG segment, or `None` if there is no text. Leaves
 /// out a property that is too long for IIM, so that readers take the whole text from the XMP.
 pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
-    let mut datasets = Vec::new();
+    let mut all = Vec::from_iter(fields.entered.iptc.iter().map(|(number, text)| (*number, text)));
     for (property, number, bytes_max) in DATASETS {
         let texts = fields.texts(property);
-        if texts.iter().any(|text| text.len() > bytes_max) {
-            continue;
+        let is_entered = all.iter().any(|&(other, _)| other == number);
+        if !is_entered && texts.iter().all(|text| text.len() <= bytes_max) {
+            all.extend(texts.iter().map(|text| (number, text)));
         }
-        for text in texts {
-            datasets.extend([TAG_MARKER, APPLICATION, number]);
-            datasets.extend((text.len() as u16).to_be_bytes());
-            datasets.extend(text.bytes());
-        }
+    }
+    all.sort_by_key(|&(number, _)| number);
+    let mut datasets = Vec::new();
+    for (number, text) in all {
+        datasets.extend([TAG_MARKER, APPLICATION, number]);
+        datasets.extend((text.len() as u16).to_be_bytes());
+        datasets.extend(text.bytes());
     }
     if datasets.is_empty() {
         return None;

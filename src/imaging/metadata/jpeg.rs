@@ -2,11 +2,12 @@
 
 use image::metadata::Orientation;
 
-use super::attachments::container_losses;
+use super::attachments::{add_ai_label, container_losses};
 use super::blocks::Blocks;
 use super::exif::{self, CENTIMETRES_PER_INCH, Target};
 use super::fields::Fields;
 use super::policy::{MetadataPolicy, OutputKind};
+use super::tone_curve::ToneCurves;
 use super::{icc, iptc, xmp};
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment, next_segment,
@@ -38,7 +39,9 @@ pub fn filter_jpeg(
     policy: MetadataPolicy,
 ) -> (Vec<u8>, Vec<Loss>) {
     let raw = RawMetadata::new(file);
-    let mut fields = raw.fields().filtered(output, policy);
+    let mut fields = raw.fields();
+    add_ai_label(file, &mut fields);
+    let mut fields = fields.filtered(output, policy);
     let stored_profile = raw.profile();
     let profile = stored_profile.as_deref().and_then(icc::checked);
     if stored_profile.is_some() && profile.is_none() {
@@ -48,6 +51,13 @@ pub fn filter_jpeg(
     let anonymous = profile.filter(|_| policy.hides_sender(output)).and_then(icc::anonymous);
     let copy = rebuild(file, raw.jfif, orientation, anonymous.as_deref().or(profile), &fields);
     (copy, [container_losses(file), fields.losses].concat())
+}
+
+/// Returns true if `file` is a JPEG whose profile has [`ToneCurves`] that need a conversion.
+pub fn jpeg_has_unusual_curve(file: &[u8]) -> bool {
+    let profile =
+        if file.starts_with(&[0xff, SOI]) { RawMetadata::new(file).profile() } else { None };
+    profile.as_deref().and_then(icc::checked).and_then(ToneCurves::from_profile).is_some()
 }
 
 /// Returns the first orientation in the EXIF segments before the image data.

@@ -7,7 +7,8 @@ use stegcluster_types::Metadata;
 pub enum MetadataPolicy {
     /// Keeps only the colours, the orientation and the resolution.
     Drop,
-    /// Keeps the allow-listed fields and the GPS position. A stego JPEG keeps its whole header.
+    /// Keeps the allow-listed fields and the GPS position. A marked copy keeps all that was
+    /// entered, and a stego JPEG its whole header.
     Keep,
     /// Keeps the allow-listed fields.
     NoLocation,

@@ -3,8 +3,9 @@
 //! This runs in a node's own process. So it reads only six tags itself, and gives the untrusted
 //! profile to no library.
 
-use super::bytes::be32;
+use super::bytes::fixed;
 use super::icc::tag_data;
+use super::tone_curve::read_curve;
 use crate::cancel::checkpoint;
 use crate::colour::{dot, light_to_srgb};
 use crate::decode::Image;
@@ -41,7 +42,7 @@ impl RgbSpace {
             let data = tag_data(profile, signature)?.strip_prefix(b"XYZ ")?;
             Some([fixed(data, 4)?, fixed(data, 8)?, fixed(data, 12)?])
         };
-        let curve = |signature| read_curve(tag_data(profile, signature)?);
+        let curve = |signature| read_curve(tag_data(profile, signature)?).map(tabulate);
         let primaries = [primary(b"rXYZ")?, primary(b"gXYZ")?, primary(b"bXYZ")?];
         Some(Self::new(primaries, [curve(b"rTRC")?, curve(b"gTRC")?, curve(b"bTRC")?]))
     }
@@ -95,44 +96,9 @@ impl RgbSpace {
     }
 }
 
-/// Reads a tone curve: a gamma or a table (ICC.1, 10.6), or a formula (10.18).
-fn read_curve(data: &[u8]) -> Option<Curve> {
-    if data.starts_with(b"curv") {
-        let entries = data.get(12..)?.as_chunks::<2>().0.get(..be32(data, 8)?)?;
-        let entry = |index: usize| f32::from(u16::from_be_bytes(entries[index]));
-        return Some(match entries.len() {
-            0 => tabulate(|signal| signal),
-            1 => tabulate(|signal| signal.powf(entry(0) / 256.0)),
-            count => tabulate(|signal| {
-                let position = signal * (count - 1) as f32;
-                let below = (position as usize).min(count - 2);
-                let share = position - below as f32;
-                (entry(below) * (1.0 - share) + entry(below + 1) * share) / f32::from(u16::MAX)
-            }),
-        });
-    }
-    let function = be32(data.strip_prefix(b"para")?, 4)? >> 16;
-    // The letters are those of the standard. A function has only those that it needs.
-    let [g, a, b, c, d, e, f] = std::array::from_fn(|i| fixed(data, 12 + 4 * i).unwrap_or(0.0));
-    let power = |signal: f32| (a * signal + b).max(0.0).powf(g);
-    Some(match function {
-        0 => tabulate(|signal| signal.powf(g)),
-        1 => tabulate(power),
-        2 => tabulate(|signal| power(signal) + c),
-        3 => tabulate(|signal| if signal < d { c * signal } else { power(signal) }),
-        4 => tabulate(|signal| if signal < d { c * signal + f } else { power(signal) + e }),
-        _ => return None,
-    })
-}
-
 /// Returns the value of `function` for each level. It takes a signal from 0 to 1.
 fn tabulate(function: impl Fn(f32) -> f32) -> Curve {
     std::array::from_fn(|level| function(level as f32 / 255.0))
-}
-
-/// Returns the `s15Fixed16Number` at the offset `at`.
-fn fixed(data: &[u8], at: usize) -> Option<f32> {
-    Some(i32::from_be_bytes(*data.get(at..)?.first_chunk()?) as f32 / 65536.0)
 }
 
 /// Converts L*a*b* with the white point D50 (CIE 15, section 8.2.1) to sRGB samples from 0 to 1.
@@ -189,9 +155,10 @@ mod tests {
         assert!(space.is_srgb());
         let entries = (0..1024).map(|i| (srgb_to_light(i as f32 / 1023.0) * 65535.0 + 0.5) as u16);
         let table = Vec::from_iter(entries.flat_map(u16::to_be_bytes));
-        space.curves[0] = read_curve(&[&b"curv\0\0\0\0\0\0\x04\0"[..], &table].concat()).unwrap();
+        space.curves[0] =
+            tabulate(read_curve(&[&b"curv\0\0\0\0\0\0\x04\0"[..], &table].concat()).unwrap());
         assert!(space.is_srgb());
-        space.curves[0] = read_curve(b"curv\0\0\0\0\0\0\0\x01\x01\xcd").unwrap();
+        space.curves[0] = tabulate(read_curve(b"curv\0\0\0\0\0\0\0\x01\x01\xcd").unwrap());
         assert!(!space.is_srgb());
     }
 

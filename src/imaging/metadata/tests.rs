@@ -1,5 +1,7 @@
 //! Tests with one input for each place where metadata, or a second image, can be stored.
 
+mod entered;
+
 use std::io::Write;
 
 use image::ExtendedColorType;
@@ -231,7 +233,7 @@ fn each_block_of_a_copy_has_the_fields_that_it_can_hold() {
          <d:title>東京</d:title><d:description><r:Alt><r:li>One\nTwo</r:li></r:Alt></d:description>\
          <d:subject><r:Bag><r:li>sea</r:li><r:li>sky</r:li></r:Bag></d:subject>",
     );
-    let (copy, _) = filter_jpeg(&jpeg(&source), Keep);
+    let (copy, _) = filter_jpeg(&jpeg(&source), NoLocation);
     assert!(!has(&copy, "Paris"));
     let blocks = RawMetadata::new(&copy).blocks;
     let read = |read: fn(&[u8], &mut Fields), block: &[u8]| {
@@ -442,7 +444,7 @@ fn renditions_and_junk_are_removed_silently() {
     let mut hiding_places = vec![
         segment(0xe0, &[b"JFXX\0\x10", &preview]),
         segment(0xe1, &[b"http://ns.adobe.com/xmp/extension/\0", &[0; 40], extended.as_bytes()]),
-        xmp("other:Version='1'", &format!("<xmp:Thumbnails>{blob}</xmp:Thumbnails>")),
+        xmp(&format!("other:Data='{blob}'"), &format!("<xmp:Thumbnails>{blob}</xmp:Thumbnails>")),
         exif(&tiff(&[(0x0110, 7, &preview), (0x011a, 5, &[1; 800])], None)),
         photoshop(0x040c, &preview),
         segment(0xfe, &[blob.as_bytes()]),
@@ -614,11 +616,11 @@ fn gps_position_is_kept_only_on_request() {
 }
 
 #[test]
-fn places_are_never_kept() {
+fn places_are_not_kept_by_default() {
     let nested = "<i:LocationShown r:parseType='Resource'><e:GPSLatitude>48,1N</e:GPSLatitude>\
                   <i:City>Paris</i:City></i:LocationShown>";
     let places = [xmp("p:City='Paris'", nested), photoshop(0x0404, &dataset(90, b"Paris"))];
-    assert_eq!(filter_jpeg(&jpeg(&places.concat()), Keep), (plain(), vec![]));
+    assert_eq!(filter_jpeg(&jpeg(&places.concat()), NoLocation), (plain(), vec![]));
 }
 
 #[test]
@@ -648,12 +650,13 @@ fn profile_ends_at_its_declared_size_and_a_corrupt_one_is_reported() {
 #[test]
 fn attachments_are_removed_and_reported() {
     let gain_map = jpeg(&xmp("xmlns:hdrgm='http://ns.adobe.com/hdr-gain-map/1.0/'", ""));
+    let depth_map = "xmlns:GDepth='http://ns.google.com/photos/1.0/depthmap/' GDepth:Data='AA'";
     for (file, loss) in [
         (mpf(&[], 0, &gain_map), Loss::GainMap),
         (mpf(&[], 0x20002, &plain()), Loss::Views),
         ([&plain(), VIDEO].concat(), Loss::Video),
         (jpeg(&segment(0xeb, &[C2PA, &plain()])), Loss::C2pa),
-        (jpeg(&xmp("xmlns:GDepth='urn:depth' GDepth:Data='AA'", "")), Loss::DepthMap),
+        (jpeg(&xmp(depth_map, "")), Loss::DepthMap),
     ] {
         assert_eq!(filter_jpeg(&file, Keep), (plain(), vec![loss]));
     }

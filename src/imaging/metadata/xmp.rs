@@ -5,6 +5,7 @@ use itertools::Itertools as _;
 use memchr::{memchr, memchr_iter, memchr2, memchr2_iter, memmem};
 use roxmltree::{Document, Node};
 
+use super::entered_xmp::{self, RDF, XML, escape};
 use super::fields::{Fields, Property, without_controls};
 use crate::limits::IMAGE_METADATA_BYTES_MAX;
 use crate::loss::Loss;
@@ -17,8 +18,6 @@ const NAMESPACES_MAX: usize = 1000;
 /// Maximum [`parser_steps`]. Those ancestors take half of it, with 1.5 kB of namespaces.
 const STEPS_MAX: u64 = 1 << 28;
 
-const XML: &str = "http://www.w3.org/XML/1998/namespace";
-const RDF: &str = "http://www.w3.org/1999/02/22-rdf-syntax-ns#";
 const DC: Namespace = Namespace { prefix: "dc", uri: "http://purl.org/dc/elements/1.1/" };
 const EXIF: Namespace = Namespace { prefix: "exif", uri: "http://ns.adobe.com/exif/1.0/" };
 const PHOTOSHOP: Namespace =
@@ -81,6 +80,20 @@ const NAMES: [(Property, Namespace, &str, Form); 21] = [
 const CONTACT: &str = "CreatorContactInfo";
 const CONTACT_NAMES: [(Property, &str); 2] =
     [(Property::CreatorEmail, "CiEmailWork"), (Property::CreatorWebsite, "CiUrlWork")];
+/// The number of each IPTC dataset beyond the allow-list that XMP has a name for.
+const DATASET_NAMES: [(u8, Namespace, &str); 9] = [
+    (15, PHOTOSHOP, "Category"),
+    (85, PHOTOSHOP, "AuthorsPosition"),
+    (90, PHOTOSHOP, "City"),
+    (92, IPTC_CORE, "Location"),
+    (95, PHOTOSHOP, "State"),
+    (100, IPTC_CORE, "CountryCode"),
+    (101, PHOTOSHOP, "Country"),
+    (103, PHOTOSHOP, "TransmissionReference"),
+    (122, PHOTOSHOP, "CaptionWriter"),
+];
+/// IPTC allows them at most 64 bytes. Up to this size, all of them fit beside the other texts.
+const DATASET_BYTES_MAX: usize = 200;
 /// The names that some programs use instead. We only read them.
 const ALIASES: [(Property, Namespace, &str); 5] = [
     (Property::Creator, TIFF, "Artist"),
@@ -98,6 +111,7 @@ pub(super) fn read(packet: &[u8], fields: &mut Fields) {
         return;
     };
     let descriptions = Vec::from_iter(root.children());
+    descriptions.iter().for_each(|&it| entered_xmp::read(it, &mut fields.entered));
     let properties = descriptions.iter().flat_map(Node::children);
     // The fields of a structure are in its own element, or in an `rdf:Description` below that.
     let contact = properties.filter(|node| node.has_tag_name((IPTC_CORE.uri, CONTACT)));
@@ -196,8 +210,19 @@ pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
     let mut body = String::new();
     // These three are declared even if unused: a retry must give a recorded copy the same bytes.
     let mut namespaces = vec![DC, EXIF, PHOTOSHOP];
-    for (property, namespace, name, form) in NAMES {
-        if let Some(element) = element(&namespace, name, form, fields.texts(property)) {
+    let is_entered = |it: Namespace, name| entered_xmp::has(&fields.entered, it.uri, name);
+    let listed = NAMES.map(|(property, it, name, form)| (it, name, form, fields.texts(property)));
+    // A WebP has no place for IPTC's datasets, and few programs read those of a PNG.
+    let datasets = fields.entered.iptc.iter().unique_by(|(number, _)| number);
+    let datasets = datasets.filter_map(|(number, text)| {
+        let &(_, namespace, name) = DATASET_NAMES.iter().find(|(it, ..)| it == number)?;
+        let texts = std::slice::from_ref(text);
+        (escape(text).len() <= DATASET_BYTES_MAX).then_some((namespace, name, Form::Text, texts))
+    });
+    for (namespace, name, form, texts) in listed.into_iter().chain(datasets) {
+        if !is_entered(namespace, name)
+            && let Some(element) = element(&namespace, name, form, texts)
+        {
             body += &element;
             namespaces.push(namespace);
         }
@@ -208,12 +233,13 @@ pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
             element(&IPTC_CORE, name, Form::Text, fields.texts(property))
         })
         .collect();
-    if !contact.is_empty() {
+    if !contact.is_empty() && !is_entered(IPTC_CORE, CONTACT) {
         let tag = format!("{}:{CONTACT}", IPTC_CORE.prefix);
         body += &format!("<{tag} rdf:parseType=\"Resource\">\n{contact}</{tag}>\n");
         namespaces.push(IPTC_CORE);
     }
-    if body.is_empty() {
+    let entered = entered_xmp::description(&fields.entered);
+    if body.is_empty() && entered.is_empty() {
         return None;
     }
     let declare = |Namespace { prefix, uri }| format!(" xmlns:{prefix}=\"{uri}\"");
@@ -222,7 +248,7 @@ pub(super) fn write(fields: &Fields) -> Option<Vec<u8>> {
         "<?xpacket begin=\"\u{feff}\" id=\"W5M0MpCehiHzreSzNTczkc9d\"?>\n\
          <x:xmpmeta xmlns:x=\"adobe:ns:meta/\"><rdf:RDF xmlns:rdf=\"{RDF}\">\n\
          <rdf:Description rdf:about=\"\"{declarations}>\n{body}\
-         </rdf:Description></rdf:RDF></x:xmpmeta>\n<?xpacket end=\"w\"?>"
+         </rdf:Description>{entered}</rdf:RDF></x:xmpmeta>\n<?xpacket end=\"w\"?>"
     );
     Some(packet.into_bytes())
 }
@@ -246,8 +272,4 @@ fn element(namespace: &Namespace, name: &str, form: Form, texts: &[String]) -> O
         }
     };
     Some(format!("<{tag}>{value}</{tag}>\n"))
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('\r', "&#xD;")
 }

@@ -49,7 +49,8 @@ impl Background {
 }
 
 /// Which metadata of its input an image keeps. Colours and orientation are always kept.
-/// - `all`: Also the GPS position. A stego JPEG that is made from a JPEG keeps its whole header.
+/// - `all`: Also the GPS position. A watermarked copy keeps all that was entered in XMP, IPTC and
+///   Exif. A stego JPEG that is made from a JPEG keeps its whole header.
 /// - `no-location`: Creator, copyright, credit, title, caption, keywords and date.
 /// - `none`: No text and no date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -137,7 +138,8 @@ pub struct RobustnessCheck {
     pub score: f32,
     /// True if the score is at least 10, which is enough to trace the copy.
     pub detected: bool,
-    /// True if the score is that of detection with the original. Only a page is checked that way.
+    /// True if the score is that of detection with the original. Only a graphic is checked that
+    /// way, and its score is then that of the fingerprint.
     pub with_original: bool,
 }
 
@@ -155,9 +157,9 @@ pub enum Signal {
 }
 
 /// The verdict on a watermarked copy.
-/// - `strong`: The watermark survived every check.
-/// - `weak`: The watermark is readable, but it failed a check, or the image is small. A warning
-///   says why.
+/// - `strong`: The watermark survived every check, apart from `black_and_white_upload`.
+/// - `weak`: The watermark is readable, but it failed another check, or the image is small. A
+///   warning says why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(missing_docs, reason = "OpenAPI shows only the list above")]

@@ -252,13 +252,15 @@ mod files {
     }
 
     #[test]
-    fn jpeg_keeps_its_quantisation_and_gets_no_warning() {
+    fn jpeg_keeps_its_quality_and_gets_no_warning() {
         for quality in [60, 75, 95] {
             let file = jpeg(&load(PHOTO), quality, &[]);
             let copy = mark(&file);
             assert_eq!((copy.robustness, &copy.warnings[..]), (Robustness::Strong, &[][..]));
             let steps = |file| Jpeg::read(file, 1 << 20).unwrap().luma().steps;
-            assert_eq!(steps(&file), steps(&copy.file));
+            let pairs = steps(&file).into_iter().zip(steps(&copy.file));
+            let finer = pairs.filter(|(old, new)| old != new).map(|(old, new)| old % new);
+            assert_eq!(finer.collect::<Vec<_>>(), vec![0; if quality < 90 { 10 } else { 0 }]);
             assert!(trace(&file, &copy.file).is_some());
             // Low qualities have coarse quantisation steps, which limits the PSNR.
             assert!(psnr_db(&load(&file), &load(&copy.file)) > 36.0, "quality {quality}");
@@ -266,8 +268,11 @@ mod files {
     }
 
     #[test]
-    fn coarse_jpeg_is_rejected_with_a_remedy_that_works() {
-        let file = jpeg(&load(PHOTO), 3, &[]);
+    fn coarse_jpeg_is_marked_unless_its_chroma_has_the_same_table() {
+        let mut file = jpeg(&load(PHOTO), 3, &[]);
+        assert!(trace(&file, &mark(&file).file).is_some());
+        let components = memchr::memmem::find(&file, b"\x02\x11\x01\x03\x11\x01").unwrap();
+        file[components + 2] = 0;
         let error = mark_with(&file, CopyOptions::default()).unwrap_err();
         assert_eq!(error, WatermarkError::Unreadable { improvement: Improvement::Lossless });
         let options = CopyOptions { format: CopyFormat::Png, ..CopyOptions::default() };
@@ -365,11 +370,15 @@ mod files {
             // Text without anti-aliasing keeps no watermark in black and white.
             let mut checks =
                 copy.checks.iter().filter(|it| it.attack != Attack::BlackAndWhiteUpload);
-            assert!(checks.all(|it| it.detected && !it.with_original), "{:?}", copy.checks);
+            assert!(checks.all(|it| it.detected), "{:?}", copy.checks);
             let marked = load(&copy.file);
             for levels in [13, -13] {
                 let leak = jpeg(&marked.brighten(levels), 90, &[]);
-                assert!(trace(&png(original.clone()), &leak).is_some(), "{background}, {levels}");
+                let mut ledger = Ledger::new();
+                let original = png(original.clone());
+                ledger.record(&original, [ID]);
+                let findings = ledger.trace(&leak, Some(&original));
+                assert_eq!(findings.named().count(), 1, "{background}, {levels}");
             }
             let flat = marked.crop_imm(0, 320, 1000, 280).into_luma8();
             let largest = flat.iter().map(|v| v.abs_diff(background)).max();
@@ -410,10 +419,6 @@ mod files {
         let margin = load(&copy.file).crop_imm(0, 0, 905, 80).into_luma8();
         assert!(margin.iter().all(|&level| level >= 253));
         assert_eq!(copy.robustness, Robustness::Strong, "{:?}", copy.checks);
-        assert!(
-            copy.warnings
-                .contains(&WatermarkWarning::NeedsOriginal(vec![Attack::BlackAndWhiteUpload]))
-        );
         let mut ledger = Ledger::new();
         assert_eq!(ledger.record(&original, [ID]).signal(), Signal::Strokes);
         let brighter = posted(&copy, |level| level.saturating_add(level / 10));
@@ -423,12 +428,12 @@ mod files {
     }
 
     #[test]
-    fn page_with_little_text_stays_white_and_is_weak() {
-        for lines in [0, 1] {
+    fn page_with_little_text_stays_white_and_an_empty_one_is_weak() {
+        for (lines, robustness) in [(0, Robustness::Weak), (1, Robustness::Strong)] {
             let copy = mark(&png(page(lines)));
             let lower_half = load(&copy.file).crop_imm(0, 640, 905, 640).into_luma8();
             assert!(lower_half.iter().all(|&level| level >= 253), "{lines}");
-            assert_eq!(copy.robustness, Robustness::Weak, "{lines}: {:?}", copy.checks);
+            assert_eq!(copy.robustness, robustness, "{lines}: {:?}", copy.checks);
         }
     }
 
@@ -499,6 +504,24 @@ mod files {
         let result =
             mark_with(&file, CopyOptions { format: CopyFormat::WebP, ..CopyOptions::default() });
         assert!(matches!(result, Err(WatermarkError::Image(ImageError::Encoding { .. }))));
+    }
+
+    #[test]
+    fn linear_jpeg_gets_the_curve_of_srgb_in_its_samples_and_its_profile() {
+        let mut file = Vec::new();
+        let mut encoder = JpegEncoder::new_with_quality(&mut file, 95);
+        let profile = moxcms::ColorProfile::new_gray_with_gamma(1.0).encode().unwrap();
+        encoder.set_icc_profile(profile).unwrap();
+        let original = load(PHOTO).into_luma8();
+        original.write_with_encoder(encoder).unwrap();
+        let copy = mark(&file);
+        assert_eq!(copy.warnings, [WatermarkWarning::Loss(Loss::ToneCurve)]);
+        let mut metadata = ImageFile::open(&copy.file).unwrap().metadata();
+        assert!(metadata.has_profile() && metadata.take_tone_curves().is_none());
+        let marked = load(&copy.file).into_luma8();
+        let of_middle_grey = original.iter().zip(marked.iter()).filter(|(level, _)| **level == 55);
+        let levels: Vec<usize> = of_middle_grey.map(|(_, &level)| level.into()).collect();
+        assert!((126..=130).contains(&(levels.iter().sum::<usize>() / levels.len())));
     }
 
     #[test]

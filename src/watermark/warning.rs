@@ -1,7 +1,6 @@
 //! What the user must know about a watermarked copy or a traced image.
 
 use derive_more::Display;
-use itertools::Itertools as _;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_types::{Attack, Background, Remedy, Warning};
 
@@ -30,12 +29,9 @@ pub enum WatermarkWarning {
         /// What would give a stronger watermark.
         improvement: Improvement,
     },
-    /// A page survives these attacks, but a trace may find that only with the original.
-    #[display(
-        "keep the original: trace may need it if this page is {}",
-        _0.iter().map(|&attack| change(attack)).join(" or ")
-    )]
-    NeedsOriginal(Vec<Attack>),
+    /// The image cannot carry a readable watermark that is too faint to see.
+    #[display("the watermark may be visible, because this image hides it poorly; look at the copy")]
+    Visible,
     /// The copy's file is much larger than the original's.
     #[display(
         "the copy is {:.1} times as large as the original",
@@ -98,7 +94,7 @@ impl From<&WatermarkWarning> for Warning {
             WatermarkWarning::Loss(loss) => return loss.into(),
             WatermarkWarning::Small { .. } => ("small_image", None),
             WatermarkWarning::Weak { improvement, .. } => ("weak_watermark", improvement.remedy()),
-            WatermarkWarning::NeedsOriginal(_) => ("trace_needs_original", None),
+            WatermarkWarning::Visible => ("visible_watermark", None),
             WatermarkWarning::Growth { is_png: true, .. } => {
                 ("large_copy", Some(Remedy::UseLossyFormat))
             }
@@ -122,15 +118,5 @@ fn describe(attack: Attack, background: Option<Background>) -> String {
     match background {
         Some(background) => format!("{failure} on a {background} background"),
         None => failure.to_owned(),
-    }
-}
-
-/// Completes the sentence "this page is …".
-fn change(attack: Attack) -> &'static str {
-    match attack {
-        Attack::None => "unchanged",
-        Attack::Upload => "scaled down and compressed",
-        Attack::Brightness | Attack::BrightUpload => "made brighter",
-        Attack::BlackAndWhiteUpload => "turned black and white",
     }
 }

@@ -11,6 +11,8 @@ use crate::vision::plane::{ImageView, Plane};
 /// The long side in pixels, and the JPEG quality, of [`Attack::Upload`].
 const UPLOAD_LONG_SIDE: f64 = 1080.0;
 const UPLOAD_JPEG_QUALITY: u8 = 70;
+/// The long side of a [`small_upload`] in pixels, like that of an image in a web page.
+const SMALL_LONG_SIDE: f64 = 640.0;
 /// The JPEG quality of [`Attack::Brightness`].
 const BRIGHTNESS_JPEG_QUALITY: u8 = 90;
 /// The grey levels that a change of brightness by 5 % clips, at the dark or the light end.
@@ -53,6 +55,12 @@ pub(crate) fn simulate(image: &ImageView, attack: Attack) -> Attacked {
             Attacked { luma: simulate_jpeg(clipped, BRIGHTNESS_JPEG_QUALITY), factor }
         }
     }
+}
+
+/// Like [`Attack::Upload`], at a size that leaves little of a graphic's text.
+pub(crate) fn small_upload(image: &ImageView) -> Attacked {
+    let factor = image.width.max(image.height) as f64 / SMALL_LONG_SIDE;
+    upload(image, |level| level, factor.max(1.0))
 }
 
 /// Applies `edit` to each level, downscales by at least `factor`, and compresses.

@@ -3,10 +3,11 @@
 
 use stegcluster_imaging::decode::Image;
 use stegcluster_imaging::luma::{contrasting_background, luma};
-use stegcluster_types::{Attack, Background, RobustnessCheck, Signal};
+use stegcluster_types::{Attack, Background, RobustnessCheck};
 
-use crate::mark::attack::{Attacked, simulate};
+use crate::mark::attack::{Attacked, simulate, small_upload};
 use crate::mark::embed::Embedder;
+use crate::signal::fingerprint::Band;
 use crate::signal::frame::Frame;
 use crate::signal::strokes::Residuals;
 use crate::verify::original::Layer;
@@ -16,13 +17,13 @@ use crate::vision::resample::Resampler;
 
 /// The lowest score that counts as detected. A fingerprint needs 7.3 to name one of 1,000
 /// recipients; the rest is a margin for estimating the position.
-const DETECTED_SCORE: f32 = 10.0;
+pub(crate) const DETECTED_SCORE: f32 = 10.0;
 /// A strength is enough if a trial copy reaches this score in all checks. The scores of other
 /// copies differ by about 1, so they need no check if the first one reaches it.
 pub(crate) const AMPLE_SCORE: f32 = 14.0;
-/// If any copy reaches this score in all checks, a trial copy would reach [`AMPLE_SCORE`]. Among 12
+/// If any copy exceeds a score by this much in all checks, a trial copy would reach it. Among 12
 /// copies of each of six photos, the lowest scores differed by at most 1.4.
-pub(crate) const CERTAIN_SCORE: f32 = 19.0;
+pub(crate) const CERTAIN_MARGIN: f32 = 5.0;
 /// An image is invisible on a background if its mean deviation from that is less than this share
 /// of its deviation from the other background.
 const VISIBLE_SHARE: f64 = 0.25;
@@ -36,36 +37,33 @@ const PAGE_ATTACKS: [Attack; 4] =
 #[derive(Clone, Copy)]
 pub(crate) struct Checker<'a> {
     pub embedder: &'a Embedder,
-    pub signal: Signal,
-    pub subject: Subject<'a>,
+    /// `None` for a photo, whose copies must pass without their original.
+    pub graphic: Option<&'a Graphic>,
+    /// True if the strength is being chosen. A copy then needs no check without an attack, if it
+    /// reaches [`AMPLE_SCORE`] after one. A graphic gets only one attack, a [`small_upload`].
+    pub is_trial: bool,
 }
 
-/// What is checked.
-#[derive(Clone, Copy)]
-pub(crate) enum Subject<'a> {
-    /// Any image but a page.
-    Photo,
-    /// A photo whose strength is being chosen. If it reaches [`AMPLE_SCORE`] after an attack, it
-    /// needs no check without one.
-    TrialPhoto,
-    /// A page whose strength is being chosen. It gets only the hardest check without the original.
-    TrialPage,
-    /// A page, with its original.
-    Page(&'a Layer),
+/// The original of a graphic.
+pub(crate) struct Graphic {
+    /// The luma. A transparent image has one for each background.
+    pub layers: Vec<(Option<Background>, Layer)>,
+    /// True if it shows dark text or lines on light paper.
+    pub is_page: bool,
 }
 
 impl Checker<'_> {
     /// Returns the result of each attack on the upright `image`, which should carry `id`. Except in
     /// a trial, the first is that of the unchanged image, on the background that shows it best.
     pub fn check(&self, image: &Image, id: u64) -> Vec<RobustnessCheck> {
-        let attacks: &[Attack] = match self.subject {
-            Subject::Photo | Subject::TrialPhoto => &ATTACKS,
-            Subject::TrialPage => &[Attack::BrightUpload],
-            Subject::Page(_) => &PAGE_ATTACKS,
+        let attacks: &[Attack] = match self.graphic {
+            Some(_) if self.is_trial => &[Attack::None, Attack::Upload],
+            Some(Graphic { is_page: true, .. }) => &PAGE_ATTACKS,
+            _ => &ATTACKS,
         };
         let run = |luma: &Image, background, attacks: &[Attack]| -> Vec<RobustnessCheck> {
-            let check = |&attack| RobustnessCheck { background, ..self.run(luma, attack, id) };
-            let (Subject::TrialPhoto, [Attack::None, others @ ..]) = (self.subject, attacks) else {
+            let check = |&attack| self.run(luma, attack, background, id);
+            let (true, [Attack::None, others @ ..]) = (self.is_trial, attacks) else {
                 return attacks.iter().map(check).collect();
             };
             let mut checks: Vec<_> = others.iter().map(check).collect();
@@ -93,47 +91,69 @@ impl Checker<'_> {
         checks
     }
 
-    fn run(&self, luma: &Image, attack: Attack, id: u64) -> RobustnessCheck {
+    fn run(
+        &self,
+        luma: &Image,
+        attack: Attack,
+        background: Option<Background>,
+        id: u64,
+    ) -> RobustnessCheck {
         let view = ImageView::from_grey(luma);
         let frame = Frame { pixels: [view.width, view.height] };
-        let attacked = simulate(&view, attack);
+        let is_small = self.is_trial && self.graphic.is_some() && attack == Attack::Upload;
+        let attacked = if is_small { small_upload(&view) } else { simulate(&view, attack) };
         let result = |score: f32, with_original| {
             let score = (score.max(0.0) * 10.0).round() / 10.0;
             let detected = score >= DETECTED_SCORE;
-            RobustnessCheck { attack, background: None, score, detected, with_original }
+            RobustnessCheck { attack, background, score, detected, with_original }
         };
         let blind = || {
-            let residuals = Residuals::blind(&attacked.luma, self.signal == Signal::Strokes);
+            let residuals = Residuals::blind(&attacked.luma, self.graphic.is_some());
             result(self.embedder.score(residuals, frame, attacked.factor, id), false)
         };
-        let Subject::Page(original) = self.subject else { return blind() };
-        let informed = || {
-            let residual = informed_residual(&attacked, frame, original);
-            result(residual.map_or(0.0, |it| self.embedder.fine_band_score(&it, id)), true)
-        };
-        match attack {
-            Attack::None => blind(),
-            // Blind detection passes this one too rarely to promise it.
-            Attack::BlackAndWhiteUpload => informed(),
-            _ => Some(blind()).filter(|check| check.detected).unwrap_or_else(informed),
+        let mut layers = self.graphic.into_iter().flat_map(|graphic| &graphic.layers);
+        let Some((_, original)) = layers.find(|(it, _)| *it == background) else { return blind() };
+        let informed =
+            || result(self.informed_score(&attacked, frame, original, id).unwrap_or(0.0), true);
+        // Blind detection passes these too rarely to try it.
+        if is_small || attack == Attack::BlackAndWhiteUpload {
+            return informed();
         }
+        Some(blind()).filter(|check| check.detected).unwrap_or_else(informed)
+    }
+
+    /// Subtracts `original` from an attacked graphic, and scores the fingerprint in what remains.
+    fn informed_score(
+        &self,
+        attacked: &Attacked,
+        frame: Frame,
+        original: &Layer,
+        id: u64,
+    ) -> Option<f32> {
+        let samples = attacked.luma.to_samples();
+        let [width, height] = attacked.luma.size();
+        let to_image = frame.to_pixels().then(&Homography::scaling([1.0 / attacked.factor; 2]));
+        let image = ImageView { width, height, samples: &samples };
+        let seen =
+            Resampler::new(&image, &to_image, frame.extent(), frame.samples())?.resample(None);
+        let reference = original.rectify(frame, &Homography::scaling([1.0; 2]))?;
+        let pair = reference.pair(seen.luma, seen.inside);
+        let Residuals { plain, strokes } = reference.residuals(&pair, true);
+        let fine = |residual: &Plane| self.embedder.band_score(residual, Band::Fine, id);
+        let low = self.embedder.band_score(&reference.low_residual(&pair), Band::Low, id);
+        Some(fine(&plain).max(fine(&strokes?)).max(0.0).hypot(low.max(0.0)))
     }
 }
 
-/// Subtracts `original` from an attacked page, and returns what remains in its strokes.
-fn informed_residual(attacked: &Attacked, frame: Frame, original: &Layer) -> Option<Plane> {
-    let samples = attacked.luma.to_samples();
-    let [width, height] = attacked.luma.size();
-    let to_image = frame.to_pixels().then(&Homography::scaling([1.0 / attacked.factor; 2]));
-    let image = ImageView { width, height, samples: &samples };
-    let seen = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?.resample(None);
-    let reference = original.rectify(frame, &Homography::scaling([1.0; 2]))?;
-    reference.residuals(&reference.pair(seen.luma, seen.inside), true).strokes
+/// Iterates over the checks that a strong watermark passes. Only a page that is full of text keeps
+/// an invisible one in black and white.
+pub(crate) fn required(checks: &[RobustnessCheck]) -> impl Iterator<Item = &RobustnessCheck> {
+    checks.iter().filter(|check| check.attack != Attack::BlackAndWhiteUpload)
 }
 
-/// Returns the lowest score.
+/// Returns the lowest score of the [`required`] checks.
 pub(crate) fn lowest_score(checks: &[RobustnessCheck]) -> f32 {
-    checks.iter().map(|check| check.score).fold(f32::INFINITY, f32::min)
+    required(checks).map(|check| check.score).fold(f32::INFINITY, f32::min)
 }
 
 fn deviation(luma: &Image, background: Background) -> f64 {

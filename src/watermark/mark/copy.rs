@@ -1,6 +1,7 @@
 //! Makes watermarked copies of an image file, and checks them.
 //!
-//! In a JPEG only the luma's DCT coefficients change. Any other image is decoded and encoded again.
+//! In a JPEG with a usual tone curve, only the luma changes, in its DCT coefficients. Any other
+//! image is decoded and encoded again.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -8,7 +9,6 @@ use ::png::Filter;
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_imaging::cache::Cacheable;
-use stegcluster_imaging::dct::forward_dct;
 use stegcluster_imaging::decode::{
     Image, ImageFile, Orientation, Shape, apply_orientation, to_8_bit,
 };
@@ -21,15 +21,14 @@ use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, lum
 use stegcluster_imaging::metadata::{self, ImageMetadata, MetadataPolicy, OutputKind};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{ImageError, png};
-use stegcluster_types::{
-    Attack, Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal,
-};
+use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal};
 
-use crate::mark::check::{AMPLE_SCORE, CERTAIN_SCORE, Checker, Subject, lowest_score};
-use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
+use crate::mark::check::{AMPLE_SCORE, CERTAIN_MARGIN, Checker, Graphic, lowest_score, required};
+use crate::mark::embed::{Embedder, Strength, WatermarkPlan};
 use crate::mark::error::WatermarkError;
-use crate::mark::graphic::{self, GraphicStrength};
 use crate::mark::hidden::clear_hidden_colours;
+use crate::mark::strengths::{Candidate, GAIN_MAX, StrengthSearch};
+use crate::mark::visibility::VisibilityMeter;
 use crate::signal::pattern::SIDE;
 use crate::signal::strokes::is_text;
 use crate::suspect::decode_own_copy;
@@ -38,10 +37,8 @@ use crate::verify::thumbnail::Thumbnail;
 use crate::vision::plane::{ImageView, Plane};
 use crate::warning::{Improvement, WatermarkWarning};
 
-/// Maximum gain that compensates for JPEG quantisation.
-const GAIN_MAX: f32 = 4.0;
-/// The gains to try if a photo that is encoded with loss needs more than 1.
-const LOSSY_BOOSTS: [f32; 2] = [1.4, 2.0];
+/// In a JPEG with twice the steps of this quality, the smallest change is visible.
+const FINE_QUALITY: u8 = 90;
 /// The id of a trial copy. It is fixed, so that a tuning does not depend on the first recipient.
 const TRIAL_ID: u64 = 0;
 /// Lower scores are mostly noise, so their differences mean nothing.
@@ -79,10 +76,17 @@ impl CopyOptions {
         matches!(self.format, CopyFormat::Auto | CopyFormat::Jpeg)
     }
 
+    /// Returns true if the copies of `file` keep its DCT coefficients.
+    fn keeps_coefficients(&self, file: &[u8]) -> bool {
+        self.keeps_jpeg()
+            && jpeg::coefficient_bytes(file).is_some()
+            && !metadata::jpeg_has_unusual_curve(file)
+    }
+
     /// Returns the media type of the copies of `source`. Decodes no pixels, so a client can name
     /// the copies before it requests them.
     pub fn media_type(&self, source: &mut ImageFile<'_>) -> &'static str {
-        if self.keeps_jpeg() && jpeg::coefficient_bytes(source.bytes()).is_some() {
+        if self.keeps_coefficients(source.bytes()) {
             return "image/jpeg";
         }
         let (metadata, _) = source.metadata().filtered(OutputKind::MarkedCopy, self.metadata);
@@ -122,14 +126,16 @@ impl CopyOptions {
 pub struct HostImage {
     data: HostData,
     plan: WatermarkPlan,
+    /// The strengths that are tried if `weakest` fails its checks.
+    stronger: Vec<Candidate>,
     /// The first tuning that is tried.
     weakest: Tuning,
-    /// The tuning of all copies. For a photo that is encoded with loss, the first copy sets it.
+    /// The tuning of all copies. For a photo, the first copy sets it.
     tuning: OnceLock<Tuning>,
     /// Is held while `tuning` is chosen, so that only one thread makes trial copies.
     calibration: Mutex<()>,
-    /// The luma of a page of text, for the checks with the original. `None` for any other image.
-    page: Option<Layer>,
+    /// The original, for the checks of a graphic. `None` for a photo.
+    graphic: Option<Graphic>,
     /// The warnings that apply to all copies.
     warnings: Vec<WatermarkWarning>,
     /// The checks of the first copy that reached [`AMPLE_SCORE`].
@@ -152,6 +158,24 @@ enum HostData {
     Raster(Raster),
 }
 
+impl HostData {
+    /// Returns the strengths to try, the faintest first. `luma` is the image as it is stored.
+    fn candidates(
+        &self,
+        embedder: &Embedder,
+        plan: &WatermarkPlan,
+        luma: ImageView,
+    ) -> Vec<Candidate> {
+        let (jpeg, level_size, is_reencoded) = match self {
+            Self::Jpeg(jpeg) => (Some(&**jpeg), 1.0, false),
+            Self::Raster(raster) => (None, raster.metadata.level_size(), raster.format.is_some()),
+        };
+        let meter = VisibilityMeter::new(luma, jpeg.map(|jpeg| jpeg.luma().steps), level_size);
+        let signal = embedder.signal(plan, Strength::default(), TRIAL_ID);
+        StrengthSearch::new(plan, signal, meter, jpeg).candidates(is_reencoded)
+    }
+}
+
 /// A decoded, upright image, and how to encode its copies.
 struct Raster {
     image: Image,
@@ -167,6 +191,7 @@ struct Raster {
 struct Tuning {
     strength: Strength,
     encoder: Option<LossyEncoder>,
+    is_visible: bool,
 }
 
 /// An encoded copy and the results of its checks.
@@ -203,8 +228,8 @@ impl Trial {
 pub struct MarkedCopy {
     /// A JPEG, PNG or WebP file.
     pub file: Bytes,
-    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels. A page is
-    /// also weak if it needs the original after any change but that to black and white.
+    /// Weak if a check other than that in black and white failed, or if the image's long side has
+    /// fewer than 512 pixels.
     pub robustness: Robustness,
     /// The results of simulated attacks. The first one is for the unchanged copy. Once a copy has
     /// passed with a wide margin, later copies of the same [`HostImage`] repeat its results.
@@ -235,34 +260,43 @@ impl HostImage {
         let file = source.bytes();
         let is_lossy = source.is_lossy();
         let mut warnings = Vec::new();
-        let (data, stored_luma, orientation) =
-            if options.keeps_jpeg() && jpeg::coefficient_bytes(file).is_some() {
-                let jpeg = open_jpeg(file, options.metadata, &mut warnings)?;
-                let luma = jpeg.luma_image().map_err(ImageError::from)?;
-                (HostData::Jpeg(Box::new(jpeg)), luma, source.orientation())
-            } else {
-                let raster = open_raster(source, options, &mut warnings)?;
-                let luma = luma(&raster.image, contrasting_background(&raster.image));
-                (HostData::Raster(raster), luma, Orientation::NoTransforms)
-            };
+        let (data, stored_luma, orientation) = if options.keeps_coefficients(file) {
+            let jpeg = open_jpeg(file, options.metadata, &mut warnings)?;
+            let luma = jpeg.luma_image().map_err(ImageError::from)?;
+            (HostData::Jpeg(Box::new(jpeg)), luma, source.orientation())
+        } else {
+            let raster = open_raster(source, options, &mut warnings)?;
+            let luma = luma(&raster.image, contrasting_background(&raster.image));
+            (HostData::Raster(raster), luma, Orientation::NoTransforms)
+        };
         let plan = embedder.prepare(&ImageView::from_grey(&stored_luma), orientation)?;
+        let mut stronger = data.candidates(embedder, &plan, ImageView::from_grey(&stored_luma));
+        let weakest = stronger.remove(0);
         let upright = apply_orientation(stored_luma, orientation);
         let mut thumbnail = Thumbnail::new(&ImageView::from_grey(&upright));
-        let mut page = None;
+        let mut graphic = plan.is_graphic().then(|| Graphic {
+            layers: vec![(None, Layer::new(&upright))],
+            is_page: is_page(&upright),
+        });
         if let HostData::Raster(Raster { image, .. }) = &data
             && let Some(background) = contrasting_background(image)
         {
-            thumbnail.add_layer(&ImageView::from_grey(&luma(image, Some(background.opposite()))));
-        } else if plan.is_graphic() && is_page(&upright) {
-            page = Some(Layer::new(&upright));
+            let other = luma(image, Some(background.opposite()));
+            thumbnail.add_layer(&ImageView::from_grey(&other));
+            if let Some(Graphic { layers, is_page }) = &mut graphic {
+                layers[0].0 = Some(background);
+                layers.push((Some(background.opposite()), Layer::new(&other)));
+                *is_page = false;
+            }
         }
         let mut host = Self {
             data,
             plan,
+            stronger,
             weakest: Tuning::default(),
             tuning: OnceLock::new(),
             calibration: Mutex::new(()),
-            page,
+            graphic,
             warnings,
             ample_checks: OnceLock::new(),
             file_bytes: file.len() as u64,
@@ -273,10 +307,10 @@ impl HostImage {
             thumbnail,
         };
         drop(upright);
-        host.weakest = host.tune(embedder, host.weakest_strength(embedder))?;
+        host.weakest = host.tune(embedder, &weakest)?;
         if host.plan.is_graphic() {
             host.tuning = host.calibrate(embedder)?.into();
-        } else if host.weakest.encoder.is_none() {
+        } else if host.stronger.is_empty() {
             host.tuning = host.weakest.into();
         }
         Ok(host)
@@ -284,7 +318,7 @@ impl HostImage {
 
     /// Returns what the watermark of the copies consists of. A trace needs to know that.
     pub fn signal(&self) -> Signal {
-        signal_of(self.tuning.get().unwrap_or(&self.weakest).strength)
+        if self.plan.is_graphic() { Signal::Strokes } else { Signal::TwoBands }
     }
 
     /// Returns a copy that is watermarked with `id`. `embedder` must be the one passed to
@@ -313,31 +347,30 @@ impl HostImage {
         let weakness = if width.max(height) < LONG_SIDE_ROBUST {
             Some(WatermarkWarning::Small { width, height })
         } else {
-            let failed = checks.iter().find(|check| !check.detected);
+            let failed = required(&checks).find(|check| !check.detected);
             failed.map(|&RobustnessCheck { attack, background, .. }| WatermarkWarning::Weak {
                 attack,
                 background,
                 improvement: self.improvement(&checks),
             })
         };
-        let informed = checks.iter().filter(|check| check.with_original && check.detected);
-        let informed = informed.map(|check| check.attack).collect_vec();
-        let is_strong =
-            weakness.is_none() && informed.iter().all(|&it| it == Attack::BlackAndWhiteUpload);
-        let robustness = if is_strong { Robustness::Strong } else { Robustness::Weak };
-        let note = (!informed.is_empty()).then_some(WatermarkWarning::NeedsOriginal(informed));
-        let warnings = weakness.into_iter().chain(note).chain(self.warnings.clone());
+        let robustness = if weakness.is_none() { Robustness::Strong } else { Robustness::Weak };
+        let is_visible = self.tuning.get().is_some_and(|tuning| tuning.is_visible);
+        let visibility = is_visible.then_some(WatermarkWarning::Visible);
+        let warnings = weakness.into_iter().chain(visibility).chain(self.warnings.clone());
         let warnings = warnings.chain(self.growth(&file));
         Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
     }
 
-    /// Makes the first copy of a photo that is encoded with loss. Most such copies reach
-    /// [`CERTAIN_SCORE`], so that a trial copy would give the same tuning and only double the time.
+    /// Makes the first copy of a photo. Most such copies pass by the [`CERTAIN_MARGIN`], so that a
+    /// trial copy would give the same tuning and only double the time.
     fn embed_and_calibrate(&self, embedder: &Embedder, id: u64) -> Result<CheckedFile, ImageError> {
         let first_copy = self.encode_and_check(embedder, self.weakest, id)?;
         // The copies of a transparent image may differ in which backgrounds are checked.
         let is_opaque = first_copy.checks[0].background.is_none();
-        let is_certain = is_opaque && lowest_score(&first_copy.checks) >= CERTAIN_SCORE;
+        let certain_score = lowest_score(&first_copy.checks) - CERTAIN_MARGIN;
+        let is_certain =
+            is_opaque && self.stronger.iter().all(|it| certain_score >= it.tried_below);
         // A cancelled job poisons the lock, but leaves nothing half done.
         let calibrating = self.calibration.lock().unwrap_or_else(PoisonError::into_inner);
         let tuning = match self.tuning.get() {
@@ -354,62 +387,33 @@ impl HostImage {
         }
     }
 
-    /// Returns the first strength that is tried. For a JPEG, it makes up for the quantisation.
-    fn weakest_strength(&self, embedder: &Embedder) -> Strength {
-        let mut strength = Strength::default();
-        if let HostData::Jpeg(jpeg) = &self.data {
-            let gain =
-                |strength| quantisation_gain(jpeg, embedder.signal(&self.plan, strength, TRIAL_ID));
-            let boost = gain(strength.without_low_band());
-            // In a graphic, only the textured areas have the low band.
-            let low_boost = if self.plan.is_graphic() {
-                1.0
-            } else {
-                gain(Strength { boost: 0.0, ..strength })
-            };
-            strength = Strength { boost, low_boost, ..strength };
-        }
-        Strength { graphic: self.graphic_strengths()[0], ..strength }
-    }
-
-    /// Returns the strengths to try if the image is a graphic, the lowest first.
-    fn graphic_strengths(&self) -> &'static [GraphicStrength] {
-        let first = if self.page.is_some() { graphic::FIRST_PAGE_STRENGTH } else { 0 };
-        &graphic::STRENGTHS[first..]
-    }
-
-    /// Chooses the quality of the lossy encoder for `strength`, so that the copy of a lossy
+    /// Chooses the quality of the lossy encoder for `candidate`, so that the copy of a lossy
     /// original is at most twice as large.
-    fn tune(&self, embedder: &Embedder, strength: Strength) -> Result<Tuning, ImageError> {
+    fn tune(&self, embedder: &Embedder, candidate: &Candidate) -> Result<Tuning, ImageError> {
+        let strength = candidate.strength;
+        let tuning = |encoder| Tuning { strength, encoder, is_visible: candidate.is_visible() };
         let HostData::Raster(Raster { image, white, metadata, format: Some(format) }) = &self.data
         else {
-            return Ok(Tuning { strength, encoder: None });
+            return Ok(tuning(None));
         };
         if !self.is_lossy {
-            return Ok(Tuning { strength, encoder: Some(format.finest()) });
+            return Ok(tuning(Some(format.finest())));
         }
         let marked = embedder.signal(&self.plan, strength, TRIAL_ID).apply(image, *white);
         // Leave a margin, because the size is estimated and differs between copies.
         let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
         let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
-        Ok(Tuning { strength, encoder: Some(format.fit(&marked, bytes_max)?) })
+        Ok(tuning(Some(format.fit(&marked, bytes_max)?)))
     }
 
     /// Selects the lowest strength whose trial copy passes the checks.
     fn calibrate(&self, embedder: &Embedder) -> Result<Tuning, ImageError> {
-        let base = self.weakest.strength;
-        let stronger = if self.plan.is_graphic() {
-            let strengths = self.graphic_strengths()[1..].iter();
-            strengths.map(|&graphic| Strength { graphic, ..base }).collect()
-        } else {
-            LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec()
-        };
         let mut best = self.check_trial_copy(embedder, self.weakest)?;
-        for strength in stronger {
-            if best.is_ample() {
-                break;
+        for candidate in &self.stronger {
+            if best.lowest_score >= candidate.tried_below {
+                continue;
             }
-            let trial = self.check_trial_copy(embedder, self.tune(embedder, strength)?)?;
+            let trial = self.check_trial_copy(embedder, self.tune(embedder, candidate)?)?;
             if trial.is_ample() || trial.merit > best.merit + MERIT_MARGIN {
                 best = trial;
             }
@@ -418,8 +422,7 @@ impl HostImage {
     }
 
     fn check_trial_copy(&self, embedder: &Embedder, tuning: Tuning) -> Result<Trial, ImageError> {
-        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPhoto };
-        let checker = Checker { embedder, signal: signal_of(tuning.strength), subject };
+        let checker = Checker { embedder, graphic: self.graphic.as_ref(), is_trial: true };
         let checks = match &self.data {
             // A PNG would give the same pixels again.
             HostData::Raster(Raster { image, white, format: None, .. }) => {
@@ -438,8 +441,7 @@ impl HostImage {
         id: u64,
     ) -> Result<CheckedFile, ImageError> {
         let file = self.encode(embedder, tuning, id)?;
-        let subject = self.page.as_ref().map_or(Subject::Photo, Subject::Page);
-        let checker = Checker { embedder, signal: signal_of(tuning.strength), subject };
+        let checker = Checker { embedder, graphic: self.graphic.as_ref(), is_trial: false };
         Ok(CheckedFile { checks: check_file(checker, &file, id)?, file })
     }
 
@@ -465,13 +467,13 @@ impl HostImage {
 
     fn improvement(&self, checks: &[RobustnessCheck]) -> Improvement {
         let is_long = self.width.max(self.height) > 3 * self.width.min(self.height);
-        let Tuning { strength, encoder } = self.weakest;
+        let Tuning { strength, encoder, .. } = self.weakest;
         let is_coarse = encoder.is_some() || strength.boost > GAIN_MAX / 2.0;
         match checks[0].background {
             Some(background) => Improvement::Background(background),
             None if is_long && checks[0].detected => Improvement::Split,
             None if is_coarse => Improvement::Lossless,
-            None if self.page.is_some() => Improvement::MoreText,
+            None if self.graphic.as_ref().is_some_and(|it| it.is_page) => Improvement::MoreText,
             None => Improvement::OtherImage,
         }
     }
@@ -493,12 +495,9 @@ impl Cacheable for HostImage {
             HostData::Jpeg(jpeg) => jpeg.memory_bytes(),
             HostData::Raster(raster) => raster.image.raster.capacity() + raster.metadata.bytes(),
         };
-        data_bytes + self.plan.bytes() + self.page.as_ref().map_or(0, Layer::bytes)
+        let layers = self.graphic.iter().flat_map(|graphic| &graphic.layers);
+        data_bytes + self.plan.bytes() + layers.map(|(_, layer)| layer.bytes()).sum::<usize>()
     }
-}
-
-fn signal_of(strength: Strength) -> Signal {
-    if strength.graphic.has_strokes() { Signal::Strokes } else { Signal::TwoBands }
 }
 
 /// Returns true if a graphic shows dark text or lines on light paper.
@@ -518,7 +517,7 @@ fn open_jpeg(
         warnings.push(WatermarkWarning::Loss(Loss::StrayData));
     }
     warnings.extend(losses.into_iter().map(WatermarkWarning::Loss));
-    Ok(jpeg)
+    Ok(jpeg.with_finer_luma(FINE_QUALITY)?)
 }
 
 fn open_raster(
@@ -529,11 +528,16 @@ fn open_raster(
     if source.losses().contains(&Loss::Frames) {
         return Err(WatermarkError::SeveralFrames);
     }
-    let (metadata, losses) = source.metadata().filtered(OutputKind::MarkedCopy, options.metadata);
+    let (mut metadata, losses) =
+        source.metadata().filtered(OutputKind::MarkedCopy, options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
     warnings.extend(losses.unique().map(WatermarkWarning::Loss));
     let format = options.lossy_format(&source, &metadata);
     let mut image = source.decode_upright()?;
+    if let Some(curves) = metadata.take_tone_curves() {
+        curves.convert(&mut image);
+        warnings.push(WatermarkWarning::Loss(Loss::ToneCurve));
+    }
     // A background does not replace this: it would leave a faint image in the low bits.
     clear_hidden_colours(&mut image);
     let is_transparent = options.background.is_none() && contrasting_background(&image).is_some();
@@ -582,39 +586,6 @@ fn check_format(
         return Ok(());
     };
     Err(ImageError::Encoding { format: format.to_string(), cause })
-}
-
-/// Finds, by bisection, the gain that preserves the signal's mean strength after JPEG quantisation.
-fn quantisation_gain(jpeg: &Jpeg, mut signal: WatermarkSignal<'_>) -> f32 {
-    /// The number of block rows and block columns to sample.
-    const SAMPLES: usize = 48;
-    let width = usize::from(jpeg.width());
-    let height = usize::from(jpeg.height());
-    let starts = |length: usize| (0..length - 7).step_by(8 * (length / 8).div_ceil(SAMPLES));
-    let steps = jpeg.luma().steps;
-    let mut coefficients = Vec::new();
-    let mut band = vec![vec![0.0; width]; 8];
-    for top in starts(height) {
-        band.iter_mut().enumerate().for_each(|(y, row)| signal.row(top + y, row));
-        for x in starts(width) {
-            let block = std::array::from_fn(|y| std::array::from_fn(|i| band[y][x + i]));
-            let dct = forward_dct(&block);
-            let pairs = dct.as_flattened().iter().zip(steps);
-            coefficients.extend(pairs.map(|(value, step)| (*value, f32::from(step))));
-        }
-    }
-    let target: f32 = coefficients.iter().map(|(value, _)| value * value).sum();
-    let retained = |gain: f32| -> f32 {
-        let rounded = |(value, step): &(f32, f32)| (value * gain / step).round() * step * value;
-        coefficients.iter().map(rounded).sum()
-    };
-    let mut low = 1.0;
-    let mut high = GAIN_MAX;
-    for _ in 0..8 {
-        let middle = (low + high) / 2.0;
-        if retained(middle) < target { low = middle } else { high = middle }
-    }
-    high
 }
 
 #[cfg(test)]

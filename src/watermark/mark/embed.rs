@@ -13,8 +13,9 @@ use stegcluster_imaging::simd::{round_to_i32, vectorised};
 
 use crate::mark::attack::simulate_jpeg;
 use crate::mark::error::WatermarkError;
-use crate::mark::graphic::{self, GraphicMask, GraphicStrength, Textured, is_graphic};
+use crate::mark::graphic::{GraphicMask, SignalRow, is_graphic};
 use crate::mark::hidden::SHOWN_ALPHA_MIN;
+use crate::mark::pure::PurePixels;
 use crate::signal::demodulate::Aligner;
 use crate::signal::ecc::{PolarCode, correlation};
 use crate::signal::fingerprint::{Band, Evidence, Fingerprints, LOW_POWER_SHARE, POWER_SHARE};
@@ -51,8 +52,9 @@ const DOWNSCALED_SIDE: f64 = 800.0;
 const DOWNSCALED_JPEG_QUALITY: u8 = 60;
 /// The second attack crops to the central quarter, and compresses.
 const CROPPED_JPEG_QUALITY: u8 = 70;
-/// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
-const GRAPHIC_GAIN: f32 = 0.35;
+/// The amplitudes of the pattern, the fine band and the low band in a graphic. Its traces rely on
+/// the reference, so the pattern, which aligns a blind trace, is weak.
+const GRAPHIC_AMPLITUDES: [f32; 3] = [0.35, 0.8, 0.8];
 
 /// Embeds watermarks with one key. Pass it to [`HostImage`](crate::HostImage).
 ///
@@ -73,6 +75,7 @@ pub(crate) struct WatermarkPlan {
     mask: UpsampledPlane,
     /// `None` for a photo.
     graphic: Option<GraphicMask>,
+    pub pure: PurePixels,
     /// How viewers transform the stored pixels. The pattern is upright after that.
     orientation: Orientation,
     units_per_pixel: f64,
@@ -82,36 +85,32 @@ pub(crate) struct WatermarkPlan {
 /// Adjusts the strength of a [`WatermarkPlan`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Strength {
+    /// At 1, a photo has the strength of its calibration.
+    pub level: f32,
     /// Multiplies the pattern and the fine band, to make up for lossy encoding.
     pub boost: f32,
     /// The same for the low band.
     pub low_boost: f32,
-    /// Ignored for a photo.
-    pub graphic: GraphicStrength,
+    /// True if pure white and pure black get the signal too.
+    pub marks_pure: bool,
 }
 
 impl Default for Strength {
     fn default() -> Self {
-        Self { boost: 1.0, low_boost: 1.0, graphic: graphic::STRENGTHS[0] }
-    }
-}
-
-impl Strength {
-    /// Returns this strength for the pattern and the fine band, and no low band.
-    pub fn without_low_band(self) -> Self {
-        Self { low_boost: 0.0, ..self }
+        Self { level: 1.0, boost: 1.0, low_boost: 1.0, marks_pure: false }
     }
 }
 
 /// The additive watermark signal of one copy, in grey levels per pixel.
 pub(crate) struct WatermarkSignal<'a> {
     plan: &'a WatermarkPlan,
-    strength: Strength,
+    pub strength: Strength,
     tile: UpsampledPlane,
     fine_band: UpsampledPlane,
     low_band: UpsampledPlane,
-    /// Buffers for one row of a graphic's mask and low band.
+    /// Buffers for one row of the mask and of the bands.
     mask_row: Vec<f32>,
+    fine_row: Vec<f32>,
     low_row: Vec<f32>,
 }
 
@@ -173,13 +172,14 @@ impl Embedder {
         let is_graphic = is_graphic(image);
         let gain = if is_graphic {
             drop(luma);
-            GRAPHIC_GAIN
+            1.0
         } else {
             let trial = WatermarkPlan {
                 width: luma.width,
                 height: luma.height,
                 mask: upsample(&mask.values, [luma.width, luma.height], mask.factor),
                 graphic: None,
+                pure: PurePixels::default(),
                 orientation: Orientation::NoTransforms,
                 units_per_pixel: units_per_pixel * factor,
                 gain: 1.0,
@@ -188,7 +188,8 @@ impl Embedder {
         };
         let graphic = is_graphic.then(|| GraphicMask::new(image, units_per_pixel));
         let mask = upsample(&mask.values, [width, height], mask.factor * factor);
-        Ok(WatermarkPlan { width, height, mask, graphic, orientation, units_per_pixel, gain })
+        let pure = PurePixels::new(image);
+        Ok(WatermarkPlan { width, height, mask, graphic, pure, orientation, units_per_pixel, gain })
     }
 
     /// Returns the watermark signal that encodes `id`.
@@ -218,6 +219,7 @@ impl Embedder {
             fine_band: band(Band::Fine),
             low_band: band(Band::Low),
             mask_row: vec![0.0; plan.width],
+            fine_row: vec![0.0; plan.width],
             low_row: vec![0.0; plan.width],
         }
     }
@@ -235,12 +237,12 @@ impl Embedder {
             LerpTaps::stretched(from, to, to as f64 * factor / frame.pixels[axis] as f64)
         };
         let samples = UpsampledPlane::new(&residual, &taps(0), taps(1)).to_plane();
-        word.min(self.fine_band_score(&samples, id))
+        word.min(self.band_score(&samples, Band::Fine, id))
     }
 
-    /// Correlates a `residual` that has two samples per chip with the fine band of `id`.
-    pub(crate) fn fine_band_score(&self, residual: &Plane, id: u64) -> f32 {
-        self.fingerprints.correlate(id, &Evidence::new(residual, Band::Fine)).iter().sum()
+    /// Correlates a `residual` that has two samples per chip with this `band` of `id`.
+    pub(crate) fn band_score(&self, residual: &Plane, band: Band, id: u64) -> f32 {
+        self.fingerprints.correlate(id, &Evidence::new(residual, band)).iter().sum()
     }
 
     /// Returns the correlations of a prefiltered image with the pilots and the code word of `id`.
@@ -257,7 +259,11 @@ impl Embedder {
     fn calibrate(&self, plan: &WatermarkPlan, mut luma: Plane) -> f32 {
         let width = luma.width;
         let height = luma.height;
-        let mut signal = self.signal(plan, Strength::default().without_low_band(), 0);
+        let mut signal = self.signal(
+            plan,
+            Strength { low_boost: 0.0, marks_pure: true, ..Strength::default() },
+            0,
+        );
         let mut delta = vec![0.0; width];
         // Sampling every 7th row is accurate enough for the PSNR.
         let mut sample = Vec::new();
@@ -297,7 +303,7 @@ impl WatermarkPlan {
 
     /// Returns the heap memory in bytes.
     pub fn bytes(&self) -> usize {
-        self.mask.bytes() + self.graphic.as_ref().map_or(0, GraphicMask::bytes)
+        self.mask.bytes() + self.pure.bytes() + self.graphic.as_ref().map_or(0, GraphicMask::bytes)
     }
 
     /// Returns the frame of the upright image.
@@ -344,34 +350,45 @@ impl WatermarkPlan {
 impl WatermarkSignal<'_> {
     /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
     pub fn row(&mut self, y: usize, delta: &mut [f32]) {
-        let Self { plan, strength, tile, fine_band, low_band, mask_row, low_row } = self;
-        let pattern = tile.row(y, (1.0 - POWER_SHARE).sqrt());
-        let pixels = izip!(&mut *delta, pattern, fine_band.row(y, POWER_SHARE.sqrt()));
+        let Self { plan, strength, tile, fine_band, low_band, mask_row, fine_row, low_row } = self;
+        let Strength { level, boost, low_boost, marks_pure } = *strength;
+        let [pattern, fine, low] = match plan.graphic {
+            Some(_) => GRAPHIC_AMPLITUDES,
+            // Only the fingerprint names a recipient, so it fades more slowly than the pattern.
+            None => [level * (1.0 - POWER_SHARE), POWER_SHARE, LOW_POWER_SHARE]
+                .map(|share| (level * share).sqrt()),
+        };
+        let pixels = izip!(&mut *fine_row, tile.row(y, pattern), fine_band.row(y, fine));
         vectorised(
             #[inline(always)]
             move || {
-                for (delta, pattern, chip) in pixels {
-                    *delta = pattern + chip;
+                for (sum, pattern, chip) in pixels {
+                    *sum = pattern + chip;
                 }
             },
         );
-        let boost = strength.boost;
-        let low_gain = strength.low_boost * LOW_POWER_SHARE.sqrt();
+        low_band.write_row(y, low_boost * low, low_row);
+        let row = SignalRow { level, fine: fine_row, low: low_row };
         if let Some(graphic) = &plan.graphic {
-            low_band.write_row(y, low_gain, low_row);
             plan.mask.write_row(y, plan.gain, mask_row);
-            let textured = Textured { deviations: mask_row, low: low_row };
-            return graphic.shape_row(y, strength.graphic, textured, boost, delta);
+            graphic.write_noise(y, &row, mask_row, boost, delta);
+        } else {
+            let pixels = izip!(&mut *delta, row.fine, row.low, plan.mask.row(y, plan.gain));
+            vectorised(
+                #[inline(always)]
+                move || {
+                    for (delta, fine, low, mask) in pixels {
+                        *delta = (boost * fine + low) * mask;
+                    }
+                },
+            );
         }
-        let pixels = izip!(delta, low_band.row(y, low_gain), plan.mask.row(y, plan.gain));
-        vectorised(
-            #[inline(always)]
-            move || {
-                for (delta, low, mask) in pixels {
-                    *delta = (boost * *delta + low) * mask;
-                }
-            },
-        );
+        if !marks_pure {
+            plan.pure.clear(y, delta);
+        }
+        if let Some(graphic) = &plan.graphic {
+            graphic.add_shifts(y, &row, delta);
+        }
     }
 
     /// Adds the signal to the colour channels of the image that the plan was prepared for. `white`

@@ -1,8 +1,8 @@
 //! Makes watermarked copies. Begin with [`copy`].
 //!
 //! [`embed`] computes the signal, with the help of [`graphic`] for slides and charts. [`check`]
-//! measures whether a copy survives each simulated [`attack`]. [`hidden`] clears transparent
-//! pixels.
+//! measures whether a copy survives each simulated [`attack`]. [`strengths`] chooses what to try,
+//! from its [`visibility`]. [`hidden`] clears transparent pixels.
 
 pub(crate) mod attack;
 pub(crate) mod check;
@@ -11,3 +11,6 @@ pub(crate) mod embed;
 pub(crate) mod error;
 pub(crate) mod graphic;
 pub(crate) mod hidden;
+pub(crate) mod pure;
+pub(crate) mod strengths;
+pub(crate) mod visibility;

@@ -139,7 +139,8 @@ pub enum Outcome {
     /// The fingerprint is no coincidence, but far weaker than that of another copy.
     Faint,
     /// The fingerprint is only in the coarse structure, although the suspect has the image's fine
-    /// detail. Somebody may have added a thumbnail of this copy to the original.
+    /// detail. An AI editor may have redrawn this copy, or somebody may have added a thumbnail of it
+    /// to the original.
     UnmarkedDetail,
     /// The fingerprint is in the coarse structure, but the fine detail comes from another copy.
     ForeignDetail,

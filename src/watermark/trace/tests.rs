@@ -234,10 +234,14 @@ fn flat_page_around_a_colourful_copy_is_no_other_picture() {
 fn name_that_the_subtraction_loses_is_found_blind() {
     // Coarse compression of a flat image has this effect in part. Here the original cancels the
     // watermark.
-    let copy = png(marked::<1>().1[0].clone());
+    let ([copy], photo) = (marked().1, original());
+    // A little more than the watermark makes up for the blur of the alignment.
+    let excess =
+        |x, y| f64::from((x + SIDE * y) % 163 == 1) * (level(&copy, x, y) - level(&photo, x, y));
+    let cancelling = png(draw(SIDE, SIDE, |x, y| level(&copy, x, y) + excess(x, y)));
     let mut ledger = Ledger::new();
-    ledger.record(&copy, [ANNA, BOB]);
-    let findings = ledger.trace(&copy, Some(&copy));
+    ledger.record(&cancelling, [ANNA, BOB]);
+    let findings = ledger.trace(&png(copy), Some(&cancelling));
     assert!(named(&findings) == [ANNA] && findings.images[0].is_informed, "{findings:?}");
 }
 

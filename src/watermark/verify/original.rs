@@ -87,7 +87,7 @@ impl Original {
 
     /// Like [`Self::open`], for a file whose header was read already.
     pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
-        let (image, chroma, _) = decode_with_chroma(source)?;
+        let (image, chroma) = decode_as_marked(source)?;
         Ok(Self::new(&image, chroma, sha256))
     }
 
@@ -97,12 +97,12 @@ impl Original {
         source: ImageFile<'_>,
         sha256: Digest,
     ) -> Result<(Self, SuspectImage), ImageError> {
-        let (image, chroma, _) = decode_with_chroma(source)?;
+        let (image, chroma) = decode_as_marked(source)?;
         Ok((Self::new(&image, chroma, sha256), SuspectImage::from_decoded(image)))
     }
 
-    /// Reduces a decoded, upright image. For a JPEG, prefer [`Self::open`], which reads the luma as
-    /// the file stores it.
+    /// Reduces a decoded, upright image with a usual tone curve. For a JPEG, prefer [`Self::open`],
+    /// which reads the luma as the file stores it.
     pub fn from_image(image: &Image, sha256: Digest) -> Self {
         Self::new(image, Some(Chroma::new(image)), sha256)
     }
@@ -116,6 +116,17 @@ impl Original {
         };
         Self { sha256, layers, chroma, frame: frame_of(image) }
     }
+}
+
+/// Decodes an original with the tone curve that its copies have.
+fn decode_as_marked(mut source: ImageFile<'_>) -> Result<(Image, Option<Chroma>), ImageError> {
+    let Some(curves) = source.metadata().take_tone_curves() else {
+        return decode_with_chroma(source).map(|(image, chroma, _)| (image, chroma));
+    };
+    let mut image = source.decode_upright()?;
+    curves.convert(&mut image);
+    let chroma = Chroma::new(&image);
+    Ok((image, Some(chroma)))
 }
 
 fn frame_of(image: &Image) -> Frame {

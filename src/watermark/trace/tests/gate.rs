@@ -1,9 +1,12 @@
 //! Traces a fixed, seeded set of leaks and forgeries. Enough leaks must get the right name, and
-//! nothing may get a wrong one. Many leaks are near the limit, so that a weaker trace shows.
+//! nothing may get a wrong one. Many leaks are near the limit, so that a weaker trace shows. The
+//! copies must also be invisible.
 
+use fast_ssim2::{PixelDescriptor, PixelSlice, compute_ssimulacra2};
+use image::{ImageBuffer, Rgb, RgbImage};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
-use stegcluster_fixtures::images::rng;
+use stegcluster_fixtures::images::{rng, write_png_chunk};
 
 use super::*;
 
@@ -12,6 +15,7 @@ const LEAKS: usize = 40;
 const NAMED_BLIND_MIN: usize = 10;
 const NAMED_WITH_REFERENCES_MIN: usize = 37;
 const FORGERIES_OF_EACH_KIND: usize = 3;
+const SSIMULACRA_MIN: f64 = 86.0;
 
 /// Returns `copy` as a JPEG after a crop, a downscale and changes of orientation and tone.
 fn leak_of(copy: &GrayImage, random: &mut Xoshiro256PlusPlus) -> Vec<u8> {
@@ -96,5 +100,56 @@ fn no_forgery_names_its_victim_or_a_bystander() {
                 "round {round}, kind {kind}: {names:?}"
             );
         }
+    }
+}
+
+fn ssimulacra(original: &RgbImage, copy: &RgbImage) -> f64 {
+    let [original, copy] = [original, copy].map(|image| {
+        let (width, height) = image.dimensions();
+        PixelSlice::new(image, width, height, 3 * width as usize, PixelDescriptor::RGB8_SRGB)
+    });
+    compute_ssimulacra2(&original.unwrap(), &copy.unwrap()).unwrap()
+}
+
+/// Returns a 16-bit PNG of `image` in linear light, which the chunk `kind` declares.
+fn linear_png(image: &RgbImage, kind: [u8; 4], content: &[u8]) -> Vec<u8> {
+    const HEADER_END: usize = 33;
+    let light = |level: u8| match f32::from(level) / 255.0 {
+        signal @ ..0.04045 => signal / 12.92,
+        signal => ((signal + 0.055) / 1.055).powf(2.4),
+    };
+    let samples = image.iter().map(|&level| (65535.0 * light(level)).round() as u16).collect();
+    let linear = ImageBuffer::<Rgb<u16>, Vec<_>>::from_raw(image.width(), image.height(), samples);
+    let file = png(linear.unwrap());
+    let mut start = file[..HEADER_END].to_vec();
+    write_png_chunk(kind, &mut start, |out| out.extend(content));
+    [&start, &file[HEADER_END..]].concat()
+}
+
+#[test]
+fn copies_are_invisible_and_a_small_leak_of_each_is_traced() {
+    let photo = load(PHOTO).into_rgb8();
+    let screenshot =
+        load(include_bytes!("../../../../assets/screenshot.jpg")).crop_imm(0, 0, 900, 600);
+    let screenshot = screenshot.into_rgb8();
+    let mut product = RgbImage::from_pixel(700, 700, Rgb([255; 3]));
+    replace(&mut product, &photo, 94, 94);
+    for (name, shown, file) in [
+        ("photo", &photo, png(photo.clone())),
+        ("screenshot", &screenshot, png(screenshot.clone())),
+        ("product", &product, png(product.clone())),
+        ("linear by gamma", &photo, linear_png(&photo, *b"gAMA", &100_000_u32.to_be_bytes())),
+        ("linear by CICP", &photo, linear_png(&photo, *b"cICP", &[1, 8, 0, 1])),
+    ] {
+        let mut ledger = Ledger::new();
+        let [copy] = ledger.mark(&file, [ANNA]);
+        let score = ssimulacra(shown, &copy.to_rgb8());
+        assert!(score >= SSIMULACRA_MIN, "{name}: {score}");
+        if name == "product" {
+            assert!(copy.crop_imm(0, 0, 700, 92).to_rgb8().iter().all(|&level| level == 255));
+        }
+        ledger.keep_reference(&file);
+        let leak = jpeg(&scaled(&copy.to_luma8(), 400, 400 * copy.height() / copy.width()));
+        assert_eq!(named(&ledger.trace_with_references(&leak, 1)), [ANNA], "{name}");
     }
 }

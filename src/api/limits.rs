@@ -26,6 +26,12 @@ pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// Maximum size of the files that a command sends in one request. The rest of the body is left for
 /// the form's headers.
 pub const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
+/// Maximum size of a body with images from the node's own machine (HTTP 413). An uncompressed TIFF
+/// of 61 megapixels has 366 MB with 16 bits, and twice that with 32.
+pub const OWN_BODY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+/// Maximum size of an image that a command marks or traces. Only a node on its machine accepts more
+/// than [`FILES_BYTES_MAX`].
+pub const IMAGE_BYTES_MAX: u64 = OWN_BODY_BYTES_MAX - (BODY_BYTES_MAX - FILES_BYTES_MAX);
 /// Maximum size of a form field other than a file (HTTP 400).
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of the header of a form's part (HTTP 400).

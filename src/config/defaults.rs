@@ -18,9 +18,11 @@ const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=4096;
 /// The default cover cache size, capped at a quarter of `memory_mib`. Holds a JPEG of 100 MP.
 const COVER_CACHE_MIB_DEFAULT: u64 = 512;
 
-/// Adds the default of each setting that `layer` leaves unset.
-pub fn add(layer: &mut Layer) -> Result<()> {
+/// Adds the default of each setting that `layer` leaves unset. Returns
+/// [`ServeConfig::spare_mib`](crate::ServeConfig::spare_mib).
+pub fn add(layer: &mut Layer) -> Result<u64> {
     let available = AvailableMemory::of_this_process();
+    let spare_mib = if layer.has("memory_mib") { 0 } else { available.spare_mib() };
     let memory_mib = layer.parse_or("memory_mib", available.default_mib())?;
     layer.warnings.extend(available.warning(memory_mib));
     layer.set_default("cover_cache_mib", COVER_CACHE_MIB_DEFAULT.min(memory_mib / 4));
@@ -43,13 +45,13 @@ pub fn add(layer: &mut Layer) -> Result<()> {
             layer.set_default(key, false);
         }
     }
-    Ok(())
+    Ok(spare_mib)
 }
 
 impl Default for Settings {
     fn default() -> Self {
         let mut layer = Layer::default();
-        add(&mut layer).and_then(|()| layer.parse()).expect("the defaults are valid")
+        add(&mut layer).and_then(|_| layer.parse()).expect("the defaults are valid")
     }
 }
 
@@ -95,6 +97,15 @@ impl AvailableMemory {
         on_host.min(self.limit_mib / 4 * 3).max(limits::MEMORY_MIB_MIN)
     }
 
+    /// Returns three quarters of the memory, minus the default of `memory_mib`. It is 0 if the
+    /// memory is unknown.
+    fn spare_mib(self) -> u64 {
+        match self.host_mib.min(self.limit_mib) {
+            u64::MAX => 0,
+            total_mib => (total_mib / 4 * 3).saturating_sub(self.default_mib()),
+        }
+    }
+
     /// Returns a warning if a node may use more memory than its cgroup allows.
     fn warning(self, memory_mib: u64) -> Option<String> {
         let limit_mib = self.limit_mib;
@@ -119,6 +130,7 @@ mod tests {
             let available = AvailableMemory { host_mib: 8192, limit_mib };
             assert_eq!(available.default_mib(), expected, "{limit_mib}");
             assert_eq!(available.warning(expected), None);
+            assert_eq!(available.spare_mib(), if limit_mib == u64::MAX { 4096 } else { 0 });
         }
     }
 

@@ -195,7 +195,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         saved.restrict(&mut layer);
     }
     layer.substitute_id(id.as_str());
-    defaults::add(&mut layer)?;
+    let spare_mib = defaults::add(&mut layer)?;
     let given: NodeSettings = layer.parse()?;
     let settings: Settings = layer.parse()?;
 
@@ -218,6 +218,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         tls: settings.tls.files().map_err(|mismatch| layer.locate(mismatch))?,
         timings: settings.timing_preset.timings(),
         settings,
+        spare_mib,
         snapshots: layer.parse()?,
     };
     check(&config, &layer).map_err(|mismatch| layer.locate(mismatch))?;
@@ -417,6 +418,8 @@ codec_threads: 3
             let second = resolve(&Layers { file, ..Layers::default() }).unwrap();
             // The printed file states the default listen addresses, which makes them restrictions.
             first.config.restricting_settings.clone_from(&second.config.restricting_settings);
+            // It also states `memory_mib`, which makes that a limit for the own user too.
+            first.config.spare_mib = 0;
             assert_eq!(first.config, second.config, "{yaml}");
         }
     }

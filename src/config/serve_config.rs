@@ -79,6 +79,9 @@ pub struct ServeConfig {
     pub settings: Settings,
     /// The intervals and timeouts of Raft and of the failure detector.
     pub timings: Timings,
+    /// The memory beyond `memory_mib` that a request from this machine may take, in MiB. It is 0 if
+    /// `memory_mib` was set.
+    pub spare_mib: u64,
     /// When to take snapshots and to compact the log.
     pub snapshots: SnapshotConfig,
 }

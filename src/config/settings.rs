@@ -164,8 +164,9 @@ pub struct Settings {
     /// [default: one per core]
     #[arg(value_parser = integer(1..=limits::CODEC_THREADS_MAX))]
     pub codec_threads: usize,
-    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
-    /// memory, between 512 and 4096, but at most three quarters of a container's limit]
+    /// Memory budget in MiB; requests queue when it is exhausted. Only if it is unset, a large
+    /// image from this machine may exceed it [default: a quarter of the host's memory, between 512
+    /// and 4096, but at most three quarters of a container's limit]
     #[arg(long, value_name = "MIB", help_heading = PROCESS)]
     #[arg(value_parser = integer(limits::MEMORY_MIB_MIN..=limits::MEMORY_MIB_MAX))]
     pub memory_mib: u64,

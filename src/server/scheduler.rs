@@ -4,6 +4,9 @@
 //! the search of an image, then waits for a thread and for the job's memory. Bodies and jobs have
 //! separate budgets, or the waiting bodies could take the memory that their own jobs need.
 //!
+//! Unless `memory_mib` was set, one body and one job of the own user may exceed their budgets, up
+//! to the memory that the machine can spare. So a laptop marks its owner's largest photos.
+//!
 //! Three rules protect the node's own user from *visitors*, the clients on other machines:
 //! 1. Both have threads of their own, so the kernel divides the cores between them.
 //! 2. The jobs of all visitors get half of the budget for jobs, and their bodies get three quarters
@@ -65,9 +68,10 @@ pub enum SchedulerError {
     Busy { timeout: Duration },
     #[error(
         "this request needs about {} MiB of memory, and this node allows {} MiB; send a smaller \
-         image, or raise memory_mib", bytes.div_ceil(1 << 20), max_bytes >> 20
+         image, or {}", bytes.div_ceil(1 << 20), max_bytes >> 20,
+        if *is_machine_limit { "use a machine with more memory" } else { "raise memory_mib" }
     )]
-    TooLarge { bytes: u64, max_bytes: u64 },
+    TooLarge { bytes: u64, max_bytes: u64, is_machine_limit: bool },
     #[error(
         "the work on this file exceeded its limit of {} s; do not send it again, but scale it down \
          or convert it", timeout.as_secs()
@@ -109,6 +113,8 @@ pub struct Scheduler {
 pub struct SchedulerLimits {
     /// Memory for bodies and jobs together.
     pub memory_bytes: u64,
+    /// The memory beyond that, which one request of the own user may take.
+    pub spare_bytes: u64,
     /// How many jobs of the own user run at once, and how many of visitors.
     pub threads: usize,
     /// How long a request may wait in a queue that does not move.
@@ -118,7 +124,7 @@ pub struct SchedulerLimits {
 impl Scheduler {
     /// Starts the codec threads. `backlog` learns whether jobs wait.
     pub fn start(
-        SchedulerLimits { memory_bytes, threads, queue_timeout }: SchedulerLimits,
+        SchedulerLimits { memory_bytes, spare_bytes, threads, queue_timeout }: SchedulerLimits,
         rt: &ClientRt,
         metrics: Arc<Metrics>,
         backlog: CodecBacklog,
@@ -143,8 +149,11 @@ impl Scheduler {
         let budget =
             |bytes, visitor_bytes| Budget::new(bytes, visitor_bytes, queue_timeout, rt.clone());
         Ok(Arc::new(Self {
-            bodies: budget(body_bytes, body_bytes / 4 * 3),
-            jobs: budget(job_bytes, job_bytes / 2),
+            bodies: Budget {
+                spare_bytes: spare_bytes / 4,
+                ..budget(body_bytes, body_bytes / 4 * 3)
+            },
+            jobs: Budget { spare_bytes: spare_bytes / 4 * 3, ..budget(job_bytes, job_bytes / 2) },
             pages: budget(PAGES_BYTES_MAX, PAGES_BYTES_MAX / 2),
             own_threads: Arc::new(Semaphore::new(threads)),
             visitor_threads: Arc::new(Semaphore::new(threads)),
@@ -166,7 +175,10 @@ impl Scheduler {
         bytes: u64,
         job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T, SchedulerError> {
-        check_size(bytes, self.jobs.bytes())?;
+        // The memory of a job grows with its pixels, and so does its time. A second for each MiB is
+        // over fifty times what a photo takes.
+        let limit = (JOB_TIMEOUT_MIN + Duration::from_secs(bytes >> 20)).min(JOB_TIMEOUT_MAX);
+        let bytes = self.jobs.part_to_reserve(requester, bytes, self.jobs.bytes())?;
         let (threads, client_bytes) = match requester {
             Requester::Own => (&self.own_threads, bytes),
             // A large job must not wait until its address has read all earlier responses, because
@@ -225,9 +237,6 @@ impl Scheduler {
         };
         self.runnable.try_send(Box::new(work)).expect("the queue has room for each permit");
 
-        // The memory of a job grows with its pixels, and so does its time. A second for each MiB is
-        // over fifty times what a photo takes.
-        let limit = (JOB_TIMEOUT_MIN + Duration::from_secs(bytes >> 20)).min(JOB_TIMEOUT_MAX);
         match timeout(limit, result).await {
             Ok(result) => result.map_err(|_| SchedulerError::Panicked),
             Err(_) => Err(SchedulerError::TooSlow { timeout: limit }),
@@ -278,6 +287,8 @@ enum Queueing {
 /// An amount of memory, which requests get in the order in which they ask.
 pub struct Budget {
     bytes: AtomicU64,
+    /// A request of the own user may be larger by this much. It then takes the whole budget.
+    spare_bytes: u64,
     all: Arc<Semaphore>,
     /// A request first takes its memory from the share of its client: the own user, or a visitor's
     /// address. A visitor then takes it from `visitor_share`. Only then does it wait for `all`. So
@@ -302,6 +313,7 @@ impl Budget {
     fn new(bytes: u64, visitor_share_bytes: u64, queue_timeout: Duration, rt: ClientRt) -> Self {
         Self {
             bytes: AtomicU64::new(bytes),
+            spare_bytes: 0,
             all: semaphore(bytes),
             own_share: semaphore(bytes),
             address_shares: Mutex::default(),
@@ -319,6 +331,11 @@ impl Budget {
     /// Returns the size of the budget.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the most that one job of `requester` may need.
+    pub fn bytes_max(&self, requester: &Requester) -> u64 {
+        self.bytes() + if matches!(requester, Requester::Own) { self.spare_bytes } else { 0 }
     }
 
     /// Returns the memory that is reserved now.
@@ -348,16 +365,30 @@ impl Budget {
         requester: &Requester,
         bytes: u64,
     ) -> Result<Reservation, SchedulerError> {
-        match requester {
-            Requester::Own => check_size(bytes, self.bytes())?,
-            Requester::Visitor { .. } => check_size(bytes, self.address_share_bytes)?,
-        }
+        let bytes = self.part_to_reserve(requester, bytes, self.address_share_bytes)?;
         let waiting = async {
             let client_share = self.client_share(requester, bytes).await;
             self.wait_for(requester, client_share, bytes, Queueing::LetOthersPass).await
         };
         let upload_steps = || self.arrived_bytes.load(Ordering::Relaxed) / UPLOAD_STEP_BYTES;
         while_moving(self.queue_timeout, TRANSFER_TIMEOUT, upload_steps, waiting).await
+    }
+
+    /// Returns how much of the budget a request for `bytes` takes.
+    fn part_to_reserve(
+        &self,
+        requester: &Requester,
+        bytes: u64,
+        visitor_bytes_max: u64,
+    ) -> Result<u64, SchedulerError> {
+        let (max_bytes, is_machine_limit) = match requester {
+            Requester::Own => (self.bytes_max(requester), self.spare_bytes > 0),
+            Requester::Visitor { .. } => (visitor_bytes_max, false),
+        };
+        if bytes > max_bytes {
+            return Err(SchedulerError::TooLarge { bytes, max_bytes, is_machine_limit });
+        }
+        Ok(bytes.min(self.bytes()))
     }
 
     /// Waits until the memory of the unread responses meets `condition`.
@@ -408,6 +439,8 @@ impl Budget {
         queueing: Queueing,
     ) -> Reservation {
         let response = ResponseCount { total: self.response_bytes.clone(), bytes: 0 };
+        // The budget may have shrunk while the request waited for its share.
+        let bytes = bytes.min(self.bytes());
         match requester {
             Requester::Own => {
                 let mut acquiring = std::pin::pin!(acquire(&self.all, permits(bytes)));
@@ -519,10 +552,6 @@ async fn while_moving<T>(
     }
 }
 
-fn check_size(bytes: u64, max_bytes: u64) -> Result<(), SchedulerError> {
-    if bytes > max_bytes { Err(SchedulerError::TooLarge { bytes, max_bytes }) } else { Ok(()) }
-}
-
 fn semaphore(bytes: u64) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(bytes.div_ceil(PERMIT_BYTES) as usize))
 }
@@ -550,10 +579,27 @@ mod tests {
 
     /// Returns a scheduler with 64 MiB for bodies, 192 MiB for jobs, and one thread for each side.
     fn scheduler() -> Arc<Scheduler> {
-        let limits =
-            SchedulerLimits { memory_bytes: 256 * MIB, threads: 1, queue_timeout: QUEUE_TIMEOUT };
+        let limits = SchedulerLimits {
+            memory_bytes: 256 * MIB,
+            spare_bytes: 0,
+            threads: 1,
+            queue_timeout: QUEUE_TIMEOUT,
+        };
         let rt = ClientRt::new(tokio::runtime::Handle::current());
         Scheduler::start(limits, &rt, Arc::new(Metrics::new()), CodecBacklog::default()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_the_own_user_gets_the_memory_that_the_machine_can_spare() {
+        let rt = ClientRt::new(tokio::runtime::Handle::current());
+        let budget =
+            Budget { spare_bytes: 96 * MIB, ..Budget::new(64 * MIB, 48 * MIB, QUEUE_TIMEOUT, rt) };
+        let refused = budget.reserve(&visitor(), 33 * MIB).await.unwrap_err();
+        assert!(refused.to_string().ends_with("raise memory_mib"), "{refused}");
+        let refused = budget.reserve(&Requester::Own, 161 * MIB).await.unwrap_err();
+        assert!(refused.to_string().ends_with("a machine with more memory"), "{refused}");
+        let _large = budget.reserve(&Requester::Own, 160 * MIB).await.unwrap();
+        assert!(poll!(pin!(budget.reserve(&Requester::Own, MIB))).is_pending());
     }
 
     fn visitor_at(host: u8) -> Requester {
@@ -581,7 +627,14 @@ mod tests {
     async fn requests_get_memory_in_order_or_are_rejected() {
         let jobs = &scheduler().jobs;
         let error = jobs.reserve(&Requester::Own, 193 * MIB).await.unwrap_err();
-        assert_eq!(error, SchedulerError::TooLarge { bytes: 193 * MIB, max_bytes: 192 * MIB });
+        assert_eq!(
+            error,
+            SchedulerError::TooLarge {
+                bytes: 193 * MIB,
+                max_bytes: 192 * MIB,
+                is_machine_limit: false
+            }
+        );
 
         let mut first = jobs.reserve(&Requester::Own, 100 * MIB).await.unwrap();
         let mut large = pin!(jobs.reserve(&Requester::Own, 150 * MIB));
@@ -599,7 +652,14 @@ mod tests {
         let bodies = &scheduler().bodies;
         let visitor = visitor();
         let error = bodies.reserve(&visitor, 33 * MIB).await.unwrap_err();
-        assert_eq!(error, SchedulerError::TooLarge { bytes: 33 * MIB, max_bytes: 32 * MIB });
+        assert_eq!(
+            error,
+            SchedulerError::TooLarge {
+                bytes: 33 * MIB,
+                max_bytes: 32 * MIB,
+                is_machine_limit: false
+            }
+        );
         let held = bodies.reserve(&visitor, 32 * MIB).await.unwrap();
         let mut next = pin!(bodies.reserve(&visitor, MIB));
         assert!(poll!(&mut next).is_pending());

@@ -45,11 +45,11 @@ fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
 
 #[test]
 fn drill_fails_if_its_requests_fail_and_says_that_no_record_was_lost() {
-    // The secret of the drill's load does not fit into this cover, so each embed fails.
+    // The nodes lack the memory to enlarge this cover for the drill's secret, so each embed fails.
     let dir = tempfile::tempdir().unwrap();
     let cover = dir.path().join("tiny.png");
     image::RgbImage::new(1, 1).save(&cover).unwrap();
-    let cluster = Cluster::formed(3, &[&format!("cover={}", cover.display())]);
+    let cluster = Cluster::formed(3, &[&format!("cover={}", cover.display()), "memory_mib=512"]);
     let drill = |flag: &str| {
         let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
         let args = ["failover-drill", "--iterations=1", "--faults=transfer", "-v", &servers, flag];

@@ -192,3 +192,22 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
     assert_eq!((response.matched, response.records), (MatchKind::Forgery, vec![]));
     expect_output(&cluster, &["trace", &path.to_string_lossy()], 3, "mismatch, not proof");
 }
+
+#[test]
+fn graphic_that_was_saved_again_and_marked_again_names_both_recipients_in_order() {
+    let cluster = Cluster::formed(1, &[]);
+    let client = cluster.nodes[0].client.with_timeout(SEARCH_TIMEOUT);
+    let mark = |file: &[u8], recipient: &[u8]| {
+        let fields = [("file", file), ("for", recipient)];
+        let reply = client.form("/api/v1/mark", &[("accept", "image/*")], &fields).unwrap();
+        let mut saved = Vec::new();
+        let encoder = image::codecs::jpeg::JpegEncoder::new_with_quality(&mut saved, 60);
+        image::load_from_memory(&reply.body).unwrap().write_with_encoder(encoder).unwrap();
+        saved
+    };
+    let toms = mark(include_bytes!("../../assets/screenshot.jpg"), b"tom");
+    let response = trace(&client, &mark(&toms, b"ida"), "");
+    let marks: Vec<_> = response.records.iter().flat_map(|view| &view.record.mark).collect();
+    let links = marks.iter().map(|mark| (mark.display_recipient().to_string(), mark.parents.len()));
+    assert_eq!(links.collect::<Vec<_>>(), [("tom".to_owned(), 0), ("ida".to_owned(), 1)]);
+}

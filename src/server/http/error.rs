@@ -370,7 +370,7 @@ pub fn respond(error: &HttpError, cluster: &ClusterStatus) -> Response {
                 StegoError::SecretTooLarge { bytes, max_bytes }
                 | StegoError::RobustTooLarge { needed_bytes: bytes, available_bytes: max_bytes },
             )
-            | ServiceError::Scheduler(SchedulerError::TooLarge { bytes, max_bytes }),
+            | ServiceError::Scheduler(SchedulerError::TooLarge { bytes, max_bytes, .. }),
         ) => {
             problem.needed_bytes = Some(*bytes);
             problem.available_bytes = Some(*max_bytes);
@@ -480,7 +480,11 @@ mod tests {
         for (error, status, retry) in [
             (SchedulerError::Busy { timeout: waited }.into(), 503, true),
             (
-                ServiceError::Scheduler(SchedulerError::TooLarge { bytes: 2, max_bytes: 1 }),
+                ServiceError::Scheduler(SchedulerError::TooLarge {
+                    bytes: 2,
+                    max_bytes: 1,
+                    is_machine_limit: false,
+                }),
                 413,
                 false,
             ),

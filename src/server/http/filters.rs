@@ -10,7 +10,6 @@ use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, TEST_RUN};
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
@@ -170,7 +169,7 @@ pub fn form<T: ToSchema>() -> BoxedFilter<(Fields,)> {
 /// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.
 pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Fields> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
-    let body = upload.read(&service, BODY_BYTES_MAX + FORM_OVERHEAD_BYTES).await?;
+    let body = upload.read(&service, service.body_bytes_max() + FORM_OVERHEAD_BYTES).await?;
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
     Fields::parse(body, &boundary, &known).await
 }

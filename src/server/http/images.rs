@@ -10,7 +10,6 @@ use stegcluster_api::codec::{
     MarkResponse, NO_RECORD, RecordView,
 };
 use stegcluster_api::ident::{NodeName, RecordId};
-use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::record::{Durability, MarkOptions, Recipient, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
@@ -290,7 +289,7 @@ pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -
 /// with the same `Idempotency-Key`.
 ///
 /// Responds once a quorum has the record on disk. The node checks the watermark first, and responds
-/// with 422 `cannot_mark` if it is unreadable. A JPEG keeps its format and quality.
+/// with 422 `cannot_mark` if it is unreadable. A JPEG keeps its format, and loses no quality.
 #[utoipa::path(
     post, path = "/api/v1/mark", tag = "Images",
     params(
@@ -455,7 +454,7 @@ pub async fn trace(service: Service, query: TraceQuery, upload: Upload) -> HttpR
         let mut fields = filters::read_form(service.clone(), upload, known).await?;
         (fields.required("file")?, fields.files("original")?)
     } else {
-        (upload.read(&service, BODY_BYTES_MAX).await?, Vec::new())
+        (upload.read(&service, service.body_bytes_max()).await?, Vec::new())
     };
     Ok(reply::ok(&service.trace(query.request(image, originals)).await?))
 }

@@ -1,8 +1,11 @@
 //! Traces for a member that lacks references which this node has.
 
+use std::net::Ipv4Addr;
+
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::peer::parts::{self, PartReader};
 use stegcluster_cluster::peer::routes::{Access, Routes};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::scheduler::Requester;
@@ -31,5 +34,8 @@ async fn trace(service: &Service, parts: &mut PartReader) -> Option<TraceRespons
     let head = RequestHead::read(parts).await.ok()?;
     service.keep_body(service.reserve_body(head.bytes as u64).await.ok()?);
     let request = head.read_files(parts).await.ok()?;
-    service.trace_on(Tracer::ThisNode, request).await.ok()
+    // The client is on another machine, so its job gets none of this machine's spare memory.
+    let address = Ipv4Addr::UNSPECIFIED.into();
+    let client = Requester::Visitor { address, connection: CancellationToken::new() };
+    service.for_request(client, Clearance::Reader).trace_on(Tracer::ThisNode, request).await.ok()
 }

@@ -403,6 +403,7 @@ impl Node {
 
         let limits = SchedulerLimits {
             memory_bytes: config.request_bytes(),
+            spare_bytes: config.spare_mib << 20,
             threads: config.settings.codec_threads,
             queue_timeout: Duration::from_secs(config.settings.queue_timeout_s),
         };

@@ -11,7 +11,7 @@ use stegcluster_watermark::{Original, Reference, SuspectImage};
 
 use super::copies::LedgerCopies;
 use super::{Result, ServiceError};
-use crate::references::ReferenceError;
+use crate::references::{ReferenceError, ReferenceStore};
 
 /// The copies that an upload already contains.
 pub(super) enum Ancestry {
@@ -38,6 +38,8 @@ pub(super) struct AnalysisInput {
 #[derive(Clone)]
 pub(super) struct AnalysisJob {
     pub index: Arc<LedgerCopies>,
+    /// `None` if this node keeps no references.
+    pub store: Option<ReferenceStore>,
     pub sha256: Digest,
     /// `None` if only a search of the image can tell.
     pub recorded_parents: Option<Vec<Parent>>,
@@ -91,7 +93,7 @@ impl AnalysisJob {
         let reference = original.map(|original| Reference::new(&original));
         let parents = match &self.recorded_parents {
             Some(parents) => parents.clone(),
-            None => self.index.parents_in(&suspect, self.sha256)?,
+            None => self.index.parents_in(&suspect, self.sha256, self.store.as_ref())?,
         };
         Ok(self.result(Ancestry::Known(parents), reference))
     }

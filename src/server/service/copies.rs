@@ -12,14 +12,16 @@ use stegcluster_cluster::ledger::index::ImageIndex;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::watermark_key::WatermarkKey;
-use stegcluster_types::{Digest, PdqHash};
+use stegcluster_types::{Digest, PdqHash, Signal};
 use stegcluster_watermark::{
-    CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SimilarImage, SuspectImage,
-    Thumbnail,
+    Archive as _, CopyIndex, Detector, Effort, Findings, Original, ParentCopy, Query, RecordedCopy,
+    SimilarImage, SuspectImage, Thumbnail,
 };
 
 use super::codecs::WatermarkCodecs;
+use super::references::NodeArchive;
 use super::{Result, Service};
+use crate::references::ReferenceStore;
 
 /// The unit of [`Parent::corners`] per pixel.
 const CORNER_STEPS: f64 = 100.0;
@@ -97,10 +99,22 @@ impl LedgerCopies {
 
     /// Searches the image of the file with this digest for copies. Of a chain, returns only the
     /// last copy.
-    pub fn parents_in(&self, suspect: &SuspectImage, sha256: Digest) -> Result<Vec<Parent>> {
+    pub fn parents_in(
+        &self,
+        suspect: &SuspectImage,
+        sha256: Digest,
+        store: Option<&ReferenceStore>,
+    ) -> Result<Vec<Parent>> {
         let exact = self.ledger.by_stego_digest(&sha256)?.and_then(|it| Some(it.mark?.id.0));
         let query = Query { suspect, originals: &[], exact, effort: Effort::Quick };
-        let findings = stegcluster_watermark::trace(self, query)?;
+        let mut findings = stegcluster_watermark::trace(self, query)?;
+        if findings.named().next().is_none()
+            && let Some(store) = store
+            && let Some(original) = self.nearest_graphic(&findings, store)?
+        {
+            let originals = &[Arc::new(original)];
+            findings = stegcluster_watermark::trace(self, Query { originals, ..query })?;
+        }
         let mut parents = Vec::new();
         let mut ancestors = Vec::new();
         for (copy, image) in findings.named() {
@@ -111,6 +125,25 @@ impl LedgerCopies {
         }
         parents.retain(|parent| ancestors.iter().all(|ancestor| ancestor.id != parent.id.0));
         Ok(parents.into_iter().unique_by(|parent| parent.id).take(Parent::COUNT_MAX).collect())
+    }
+
+    /// Returns the original of the image that the suspect resembles most, if that is a graphic. Its
+    /// watermark may be too faint for a blind search.
+    fn nearest_graphic(
+        &self,
+        findings: &Findings,
+        store: &ReferenceStore,
+    ) -> Result<Option<Original>> {
+        let nearest = findings.images.iter().max_by(|a, b| a.similarity.total_cmp(&b.similarity));
+        let Some(image) = nearest else { return Ok(None) };
+        let is_graphic = |copy: RecordedCopy| copy.signal == Signal::Strokes;
+        if !self.family(image.original).next().transpose()?.is_some_and(is_graphic) {
+            return Ok(None);
+        }
+        let archive = NodeArchive { store, ledger: &self.ledger };
+        Ok(archive
+            .reference(archive.id_of(image.original)?)
+            .and_then(|it| it.original(image.original)))
     }
 
     /// Returns `None` if the record has no watermark, or if its key or its thumbnail is unusable.

@@ -126,7 +126,7 @@ pub fn enlarge(cover: &ImageInfo, steps: u32) -> u64 {
 
 /// `keeps_jpeg` is true if the copy of a JPEG is a JPEG.
 pub fn mark(image: &ImageInfo, keeps_jpeg: bool) -> u64 {
-    let per_pixel = if keeps_jpeg && has_coefficients(image) {
+    let per_pixel = if keeps_jpeg && has_coefficients(image) && !image.has_unusual_curve {
         bytes_per_pixel::MARK_COEFFICIENTS
     } else {
         bytes_per_pixel::MARK
@@ -139,8 +139,8 @@ pub fn mark(image: &ImageInfo, keeps_jpeg: bool) -> u64 {
 /// The `originals` are decoded and reduced one by one, before the image.
 pub fn trace(image: &ImageInfo, originals: &[ImageInfo]) -> u64 {
     let reading = |image: &ImageInfo| match image.coefficient_bytes {
-        Some(coefficients) => coefficients + image.pixels + 3 * image.file_bytes,
-        None => with_image(image, bytes_per_pixel::TRACE_READING),
+        Some(bytes) if !image.has_unusual_curve => bytes + image.pixels + 3 * image.file_bytes,
+        _ => with_image(image, bytes_per_pixel::TRACE_READING),
     };
     let reducing = originals.iter().map(|original| reading(original) + 2 * ORIGINAL_BYTES).max();
     let searching = reading(image).max(bytes_per_pixel::SEARCH * image.pixels + SEARCH_BYTES);

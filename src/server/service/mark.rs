@@ -217,7 +217,9 @@ impl Service {
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let (copies, sha256) = (Arc::clone(&index), upload.sha256);
         let recorded_parents = self.blocking(move || copies.recorded_parents(sha256)).await?;
-        let job = AnalysisJob { index, sha256, recorded_parents, wants_reference: Ok(false) };
+        let store = self.deps().references.store().cloned();
+        let job =
+            AnalysisJob { index, store, sha256, recorded_parents, wants_reference: Ok(false) };
         let analysis = match job.without_image() {
             Some(analysis) => analysis,
             None => self.analyse(upload, job).await?,
@@ -252,6 +254,7 @@ impl Service {
         let references = self.deps().references.clone();
         Ok(AnalysisJob {
             index: Arc::clone(index),
+            store: references.store().cloned(),
             sha256,
             recorded_parents: self.blocking(move || copies.recorded_parents(sha256)).await?,
             wants_reference: self.blocking(move || references.should_make(pixel_digest)).await,
@@ -298,10 +301,12 @@ impl Service {
         let upload = Arc::clone(&input.upload);
         let copy_job = self.copy_job(input, key);
         let job = move |mut memory: Reservation| {
-            // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients. Any
-            // other image is decoded only once.
-            let (prepared, source) = if upload.file.info().is_jpeg {
-                (None, upload.file.open()?)
+            // Of a JPEG, the analysis reads the samples, and the copy needs the coefficients. Each
+            // converts an unusual tone curve as it needs. Any other image is decoded only once.
+            let mut source = upload.file.open()?;
+            let is_jpeg = upload.file.info().is_jpeg;
+            let (prepared, source) = if is_jpeg || source.metadata().take_tone_curves().is_some() {
+                (None, source)
             } else {
                 let decoded = upload.file.decode_upright()?;
                 (Some(analysis_job.prepare(decoded.image())), decoded.open()?)

@@ -215,6 +215,14 @@ impl Service {
         self.clearance
     }
 
+    /// Returns the size limit of a body with files.
+    pub fn body_bytes_max(&self) -> u64 {
+        match self.requester {
+            Requester::Own => stegcluster_api::limits::OWN_BODY_BYTES_MAX,
+            Requester::Visitor { .. } => stegcluster_api::limits::BODY_BYTES_MAX,
+        }
+    }
+
     /// Waits until there are `bytes` of memory for the request's body.
     pub async fn reserve_body(&self, bytes: u64) -> Result<Reservation> {
         Ok(self.deps().scheduler.bodies.reserve(&self.requester, bytes).await?)

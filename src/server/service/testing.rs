@@ -191,7 +191,8 @@ impl TestService {
 /// Returns a scheduler with 64 MiB for bodies, and 192 MiB for jobs.
 pub(crate) fn scheduler(rt: &ClientRt, metrics: &Arc<Metrics>) -> Arc<Scheduler> {
     let queue_timeout = Duration::from_secs(60);
-    let limits = SchedulerLimits { memory_bytes: 256 << 20, threads: 1, queue_timeout };
+    let limits =
+        SchedulerLimits { memory_bytes: 256 << 20, spare_bytes: 0, threads: 1, queue_timeout };
     Scheduler::start(limits, rt, Arc::clone(metrics), Default::default()).unwrap()
 }
 

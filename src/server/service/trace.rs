@@ -228,7 +228,11 @@ impl Service {
         let store = if input.is_blind { None } else { references.store().cloned() };
         let has_originals = !originals.is_empty();
         let cost = cost::trace(input.image.file.info(), &infos_of(&originals));
-        let spare_bytes = self.deps().scheduler.jobs.bytes().saturating_sub(cost);
+        let jobs = &self.deps().scheduler.jobs;
+        // The search of a large image must not lose its references.
+        let bytes_max =
+            if cost > jobs.bytes() / 2 { jobs.bytes_max(self.requester()) } else { jobs.bytes() };
+        let spare_bytes = bytes_max.saturating_sub(cost);
         let layers_max = if store.is_some() { cost::reference_layers(spare_bytes) } else { 0 };
         let cost = cost + layers_max as u64 * cost::ORIGINAL_BYTES;
         let cache = self.deps().covers.clone();

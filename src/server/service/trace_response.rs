@@ -296,7 +296,8 @@ fn unproved(
         }
         Outcome::UnmarkedDetail => {
             let message = "a copy's watermark is in the coarse structure, but not in the fine \
-                detail. Somebody may have forged this image from a thumbnail of that copy";
+                detail. An AI editor may have redrawn that copy, or somebody may have forged this \
+                image from a thumbnail of it";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::ForeignDetail => {

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView};
 use stegcluster_api::ident::{RecordId, counted};
-use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::in_message;
 use stegcluster_api::record::{Recipient, Record, Title};
@@ -381,7 +381,7 @@ impl Marker<'_> {
         let Original { destination: root, media_type, .. } = original;
         let bytes = match content {
             ImageContent::Piped(bytes) => bytes,
-            ImageContent::OnDisk => files::read_image(path, FILES_BYTES_MAX)?,
+            ImageContent::OnDisk => files::read_image(path, IMAGE_BYTES_MAX)?,
         };
         let sha256 = Digest::sha256(&bytes);
         if may_be_copy && record_of_copy(self.client, sha256)?.is_some() {

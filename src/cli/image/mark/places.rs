@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::record::in_message;
 use stegcluster_delivery::file_name::{SafeName, may_have_recipient, without_recipient};
 use stegcluster_delivery::recipients::ListedRecipient;
@@ -38,7 +38,7 @@ pub fn rename_copies_of_copies(
             continue;
         }
         // The job of this image will meet an error about its file again, and report it.
-        let Ok(bytes) = files::read_image(path, FILES_BYTES_MAX) else { continue };
+        let Ok(bytes) = files::read_image(path, IMAGE_BYTES_MAX) else { continue };
         plan.original.new_name = new_name(&bytes, &name, client)?;
         has_changed |= plan.original.new_name.is_some();
     }

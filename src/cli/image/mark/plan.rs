@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use itertools::Itertools as _;
-use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::record::Title;
 use stegcluster_delivery::paths::{Layout, Original, copy_paths};
 use stegcluster_delivery::recipients::ListedRecipient;
@@ -92,7 +92,7 @@ fn read(
 ) -> Result<ImagePlan> {
     // Open the image even if --format decides the extension. A file that cannot be marked, such as
     // photo.psd, must not collide with photo.jpg and so stop the whole run.
-    let bytes = files::read_image(&image.path, FILES_BYTES_MAX)?;
+    let bytes = files::read_image(&image.path, IMAGE_BYTES_MAX)?;
     let media_type = delivery.options.media_type(&mut ImageFile::open(&bytes)?).to_owned();
     let is_piped = is_stdio(&image.path) || !image.path.is_file();
     Ok(ImagePlan {

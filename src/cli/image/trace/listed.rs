@@ -12,7 +12,7 @@ use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
-use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::problem::Code;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
@@ -74,7 +74,7 @@ fn send(list: &OriginalList, node: &Client, consistency: Consistency) -> Result<
     let found_changed = Mutex::new(Vec::new());
     let refusal = references::send_all(&waiting, |(entry, stamp)| {
         // A file that cannot be read now waits for a later run, like one that the node rejects.
-        let Ok(file) = files::read(&entry.path, FILES_BYTES_MAX) else { return Ok(None) };
+        let Ok(file) = files::read(&entry.path, IMAGE_BYTES_MAX) else { return Ok(None) };
         if has_changed(entry, &file) {
             found_changed.lock().extend(stamp.0);
             return Ok(None);

@@ -18,7 +18,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::limits::FILES_BYTES_MAX;
+use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 use stegcluster_delivery::selection::ChosenImage;
 use stegcluster_imaging::format;
@@ -189,7 +189,7 @@ impl Tracer<'_> {
         if source == Source::Directory && files::head(path).is_ok_and(|it| !format::is_image(&it)) {
             return Ok(Processed::Skipped { reason: NOT_AN_IMAGE });
         }
-        let file = files::read_image(path, FILES_BYTES_MAX)?;
+        let file = files::read_image(path, IMAGE_BYTES_MAX)?;
         let attached = self.originals.attachments(file.len() as u64, messages)?;
         let mut response = client.trace(&file, &attached, args.blind, self.consistency)?.value;
         if response.findings.is_empty() && !args.originals.is_empty() {

@@ -13,7 +13,8 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{
-    FILES_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_ATTACHED_MAX, TRACE_ORIGINALS_MAX,
+    FILES_BYTES_MAX, IMAGE_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_ATTACHED_MAX,
+    TRACE_ORIGINALS_MAX,
 };
 use stegcluster_api::record::Record;
 use stegcluster_api::trace::{ORIGINAL_ADVICE, TraceResponse};
@@ -200,7 +201,7 @@ impl Originals {
 fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
     let is_special = files::is_stdio(path) || path.metadata().is_ok_and(|it| !it.is_file());
     ensure!(!is_special, "--original {} is not a regular file", path.escaped());
-    let content = files::read_image(path, FILES_BYTES_MAX)?;
+    let content = files::read_image(path, IMAGE_BYTES_MAX)?;
     let sha256 = Digest::sha256(&content);
     let image = ImageFile::open(&content).with_context(|| path.escaped())?;
     let of_file = copies_with(sha256, client, consistency)?;
@@ -251,7 +252,7 @@ fn cannot_be_marked(error: &anyhow::Error) -> bool {
 
 impl Original {
     fn content(&self) -> Result<Vec<u8>> {
-        files::read(&self.path, FILES_BYTES_MAX)
+        files::read(&self.path, IMAGE_BYTES_MAX)
     }
 }
 

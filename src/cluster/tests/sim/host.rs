@@ -127,6 +127,7 @@ impl Host {
         plain.solo_after = settings.solo_after.map_or(SoloAfter::Never, SoloAfter::Timeout);
         plain.memory_mib = 256;
         let config = ServeConfig {
+            spare_mib: 0,
             cluster_name: "sim".into(),
             id: me.name.clone(),
             listen: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), CLIENT_PORT),

@@ -109,17 +109,13 @@ def framed_scores(outcomes):
     return distribution([score for outcome in outcomes for score in outcome.framed_scores])
 
 
-def mean_and_lowest(levels):
-    return levels and f"{np.mean(levels):.1f} ({min(levels):.1f})"
-
-
 @dataclasses.dataclass
 class Report:
     columns: list
     photos: list
     outcomes: list = dataclasses.field(default_factory=list)
-    # Decibels by format.
-    psnr: dict = dataclasses.field(default_factory=dict)
+    # The SSIMULACRA 2 scores of each kind of image.
+    visibility: dict = dataclasses.field(default_factory=dict)
     # The names of the ordinary edits.
     edits: list = dataclasses.field(default_factory=list)
 
@@ -169,9 +165,6 @@ class Report:
         def is_harder_pair(row):
             return row.startswith(("chain", "collage")) and row not in SIMPLE_PAIRS
 
-        for kind in ("JPEG", "PNG", "graphic"):
-            levels = [mean_and_lowest(self.psnr.get(kind))] * len(self.columns)
-            yield [f"PSNR of {kind} copies in dB: mean (lowest)", *levels]
         yield attack("uninvolved recipient named, forgeries", wrong, is_forgery)
         yield attack("forgeries reported as `forgery`", reported_as_forgery, is_forgery)
         yield attack("uninvolved recipient named, the unsolved forgery", wrong, UNSOLVED.__eq__)
@@ -202,6 +195,11 @@ class Report:
         return f"{counts[True]} + {counts[False]}"
 
     def print(self):
+        rows = [
+            [kind, str(len(scores)), f"{np.median(scores):.1f}", f"{min(scores):.1f}"]
+            for kind, scores in self.visibility.items()
+        ]
+        print_table("Visibility: SSIMULACRA 2", ["images", "median", "lowest"], rows)
         header = [TITLES[column] for column in self.columns]
         print_table(f"Acceptance, {len(self.photos)} photos", header, self.acceptance())
         note = (
@@ -213,6 +211,7 @@ class Report:
         rows = [*self.each_row(self.photos_and_graphics, "leaks"),
                 self.row("**all**", self.photos_and_graphics, "leaks")]
         print_table("Everyday leaks: traced photos + graphics", header, rows, "The camera is simulated.")
+        print_table("AI editors", header, self.each_row(traced, "autoencoder"))
         print_table("Ordinary edits", header, self.each_row(traced, "edits"))
         print_table("Unmarked images", header, [self.row("responses by `match`", matches, "unmarked")])
         rows = [

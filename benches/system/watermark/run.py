@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Measures whom `trace` names, and which leaks it finds. Prints Markdown tables.
 
-    psnr         how much marking changes a photo or a graphic
+    visibility   the SSIMULACRA 2 score of the copies of photos, of drawn graphics, and of the images in --samples
     edits        ordinary edits (edits.py)
     leaks        everyday leaks of photos and graphics (leaks.py)
+    autoencoder  leaks through an AI editor (autoencoder.py); runs only if PyTorch and diffusers are installed
     attribution  forgeries, chains, collages, removal and collusion (attacks.py)
     framing      forgeries from a published thumbnail or post, and real leaks that resemble them (framing.py)
     unmarked     names from edited crops of the originals, and of unrelated photos
@@ -27,7 +28,7 @@ os.environ["OMP_NUM_THREADS"] = os.environ["OPENBLAS_NUM_THREADS"] = "1"
 import argparse
 import contextlib
 import dataclasses
-import itertools
+import io
 import multiprocessing
 import pathlib
 import re
@@ -39,9 +40,11 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 import cv2
+from ssimulacra2 import compute_ssimulacra2
 
 import archive
 import attacks
+import autoencoder
 import browser
 import edits
 import framing
@@ -54,7 +57,7 @@ from nodes import single_node
 from report import Report
 from trials import Build, Case, generator, is_informed, log
 
-SECTIONS = ["psnr", "edits", "leaks", "attribution", "framing", "unmarked"]
+SECTIONS = ["visibility", "edits", "leaks", "autoencoder", "attribution", "framing", "unmarked"]
 COLUMNS = ["blind", "original", "plain"]
 UNMARKED_BATCH = 50
 
@@ -69,9 +72,12 @@ def leaked_copy(options, build, source):
 
 
 # Worker processes run the following functions.
-def psnr_levels(client, photo, graphic):
-    files = {"JPEG": photo.read_bytes(), "PNG": images.png(images.load(photo)), "graphic": graphic.read_bytes()}
-    return {kind: cv2.PSNR(images.decode(file), client.mark(file, "press").image()) for kind, file in files.items()}
+def visibility_of(client, original):
+    copy = client.mark(original.read_bytes(), "press")
+    # The library ignores alpha, so it gets both images as a web page shows them.
+    score = compute_ssimulacra2(*(io.BytesIO(images.bmp(images.load(path))) for path in (original, copy.path)))
+    log(f"  {score:.1f} {original.name}")
+    return score
 
 
 def try_edits(options, build, photo):
@@ -92,6 +98,15 @@ def try_leaks(options, build, source, others):
         for kind, leak in leaks.KINDS.items()
     )
     return trials.run(options, "leaks", build, source, cases)
+
+
+def try_autoencoder(options, build, photo):
+    copy = leaked_copy(options, build, photo)
+    cases = (
+        Case(f"{side} pixels", partial(autoencoder.leak, copy.image(), side), [copy], [photo])
+        for side in autoencoder.SIDES
+    )
+    return trials.run(options, "autoencoder", build, photo, cases)
 
 
 def try_attacks(options, build, knowledge, photo, second, third, others):
@@ -163,11 +178,14 @@ class Benchmark:
         directory, kinds = self.options.directory / "originals", graphics.KINDS[-len(self.photos) :]
         return list(self.each((graphics.write, kind, directory, self.options.seed) for kind in kinds))
 
-    def psnr(self):
-        pairs = list(zip(self.photos, itertools.cycle(self.draw_graphics())))
+    def visibility(self):
+        kinds = {"photos": self.photos, "drawn graphics": self.draw_graphics()}
+        if self.options.samples:
+            kinds |= {kind.name: sorted(kind.iterdir()) for kind in sorted(self.options.samples.iterdir())}
         with single_node(self.options.stegcluster) as node:
-            levels = list(self.each((psnr_levels, Client.of(node), *pair) for pair in pairs))
-        self.report.psnr = {kind: [each[kind] for each in levels] for kind in levels[0]}
+            for kind, originals in kinds.items():
+                tasks = ((visibility_of, Client.of(node), original) for original in originals)
+                self.report.visibility[kind] = list(self.each(tasks))
 
     def edits(self):
         build = self.shared_build()
@@ -178,6 +196,13 @@ class Benchmark:
         drawn = self.draw_graphics()
         self.distribute(drawn, RECIPIENTS[:3])
         self.collect([(try_leaks, self.options, build, source, self.others) for source in self.photos + drawn])
+
+    def autoencoder(self):
+        if missing := autoencoder.missing_packages():
+            log(f"  skipped; install its packages with: {sys.executable} -m pip install {' '.join(missing)}")
+            return
+        build = self.shared_build()
+        self.collect([(try_autoencoder, self.options, build, photo) for photo in self.photos])
 
     def attribution(self):
         build, photos = self.shared_build(), self.photos
@@ -228,6 +253,7 @@ def parse_options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add, default = parser.add_argument, " (default: %(default)s)"
     add("--photos", type=pathlib.Path, required=True, metavar="DIR")
+    add("--samples", type=pathlib.Path, metavar="DIR", help="has a directory of real images for each further kind")
     add("--stegcluster", default="target/release/stegcluster", metavar="BINARY", help="the binary to test" + default)
     add("--only", type=subset_of(SECTIONS), default=SECTIONS, metavar="A,B", help="sections")
     add("--columns", type=subset_of(COLUMNS), default=COLUMNS, metavar="A,B", help="of " + ",".join(COLUMNS))
@@ -259,7 +285,7 @@ def measure(options, paths):
     """Runs the sections. Prints the results so far even if a section fails or is interrupted."""
     paths = [paths[i] for i in generator(options.seed, "photos").permutation(len(paths))]
     marked, spare = sorted(paths[: options.count]), paths[options.count :][:20]
-    if len(marked) < options.count or (not spare and set(options.only) - {"psnr", "edits"}):
+    if len(marked) < options.count or (not spare and set(options.only) - {"visibility", "edits", "autoencoder"}):
         sys.exit(f"{options.photos} has {len(paths)} photos. Add some or lower --count: some must stay unmarked.")
     photos = [as_jpeg(path, options.directory / "originals", options.side) for path in marked]
     unrelated = [as_jpeg(path, options.directory / "unrelated", options.side) for path in spare]

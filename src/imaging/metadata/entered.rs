@@ -49,13 +49,13 @@ impl<T> Default for BoundedList<T> {
 
 impl<T> BoundedList<T> {
     /// Returns true if a value of this size fits.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
+    pub fn can_hold(&self, bytes: usize) -> bool {
         self.bytes + bytes <= TEXTS_BYTES_MAX && self.items.len() < ITEMS_MAX
     }
 
     /// Adds `item` if it fits, and otherwise notes its loss.
     pub fn push(&mut self, bytes: usize, item: T) {
-        if !self.has_room_for(bytes) {
+        if !self.can_hold(bytes) {
             return self.note_loss();
         }
         self.bytes += bytes;

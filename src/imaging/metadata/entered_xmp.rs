@@ -93,7 +93,7 @@ fn add(
     if is_outdated || has(entered, uri, name) {
         return;
     }
-    let xml = if entered.xmp.has_room_for(source_bytes) { write(entered) } else { None };
+    let xml = if entered.xmp.can_hold(source_bytes) { write(entered) } else { None };
     let Some(xml) = xml else { return entered.xmp.note_loss() };
     entered.xmp.push(xml.len(), XmpProperty { namespace: uri.into(), name: name.into(), xml });
 }

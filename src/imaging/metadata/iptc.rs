@@ -82,7 +82,7 @@ fn add_entered(&Dataset { record, number, value }: &Dataset<'_>, entered: &mut E
         return;
     }
     // A character of Windows-1252 has up to three bytes in UTF-8.
-    if 3 * value.len() > VALUE_BYTES_MAX || !entered.iptc.has_room_for(value.len()) {
+    if 3 * value.len() > VALUE_BYTES_MAX || !entered.iptc.can_hold(value.len()) {
         return entered.iptc.note_loss();
     }
     let text = without_controls(&decode_text(value)).trim().to_owned();

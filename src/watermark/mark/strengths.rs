@@ -25,7 +25,7 @@ const VISIBLE_SCORE: f64 = 84.0;
 /// A score this near to its target needs no further correction.
 const SCORE_TOLERANCE: f64 = 0.4;
 const CORRECTIONS_MAX: usize = 3;
-/// The levels at which a photo may aim at [`INVISIBLE_SCORE`]. A lower one would lose blind traces.
+/// The levels at which a photo may aim at [`INVISIBLE_PHOTO_SCORE`]. Lower ones lose more traces.
 const PHOTO_LEVELS: RangeInclusive<f32> = 0.5..=1.0;
 const ALL_PHOTO_LEVELS: RangeInclusive<f32> = 0.3..=1.0;
 const GRAPHIC_LEVELS: RangeInclusive<f32> = 0.25..=4.0;

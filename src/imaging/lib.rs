@@ -24,6 +24,7 @@ pub mod decode;
 mod error;
 mod file_format;
 pub mod format;
+pub mod hidden;
 pub mod jpeg;
 pub mod jpeg_artifacts;
 pub mod limits;

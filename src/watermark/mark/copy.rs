@@ -13,6 +13,7 @@ use stegcluster_imaging::decode::{
     Image, ImageFile, Orientation, Shape, apply_orientation, to_8_bit,
 };
 use stegcluster_imaging::format::FileFormat;
+use stegcluster_imaging::hidden::clear_hidden_colours;
 use stegcluster_imaging::jpeg::{self, Jpeg};
 use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
@@ -26,7 +27,6 @@ use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessC
 use crate::mark::check::{AMPLE_SCORE, CERTAIN_MARGIN, Checker, Graphic, lowest_score, required};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan};
 use crate::mark::error::WatermarkError;
-use crate::mark::hidden::clear_hidden_colours;
 use crate::mark::strengths::{Candidate, GAIN_MAX, StrengthSearch};
 use crate::mark::visibility::VisibilityMeter;
 use crate::signal::pattern::SIDE;

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use itertools::izip;
 use stegcluster_fft::{self as fft, Fft, FftDirection};
 use stegcluster_imaging::decode::{Image, Orientation};
+use stegcluster_imaging::hidden::SHOWN_ALPHA_MIN;
 use stegcluster_imaging::simd::{round_to_i32, vectorised};
 
 use crate::mark::attack::simulate_jpeg;
 use crate::mark::error::WatermarkError;
 use crate::mark::graphic::{GraphicMask, SignalRow, is_graphic};
-use crate::mark::hidden::SHOWN_ALPHA_MIN;
 use crate::mark::pure::PurePixels;
 use crate::signal::demodulate::Aligner;
 use crate::signal::ecc::{PolarCode, correlation};

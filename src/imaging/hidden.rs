@@ -1,19 +1,19 @@
 //! Removes the image under transparent pixels.
 //!
-//! A cut-out often keeps the whole photo in its colour channels. A record describes only what a
-//! viewer shows, so a leak of the rest could not be traced.
+//! A cut-out often keeps the whole photo in its colour channels. Its sender cannot see that, and
+//! the record of a marked copy does not describe it.
 
-use stegcluster_imaging::decode::Image;
+use crate::decode::Image;
 
 /// A pixel with a lower alpha, out of 255, is hidden: a viewer shows less than 6 % of its colour.
-pub(crate) const SHOWN_ALPHA_MIN: u8 = 16;
+pub const SHOWN_ALPHA_MIN: u8 = 16;
 /// The weight of one step of alpha in the mean colour. A fully transparent pixel has the weight 1,
 /// so it matters only if there are hardly any others.
 const ALPHA_WEIGHT: u64 = 1 << 16;
 
 /// Gives all hidden pixels one colour: their mean, weighted by alpha. So the faint rim of a shadow
 /// keeps its colour. Alpha does not change.
-pub(crate) fn clear_hidden_colours(image: &mut Image) {
+pub fn clear_hidden_colours(image: &mut Image) {
     let shape = image.shape;
     if !shape.alpha {
         return;

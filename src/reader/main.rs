@@ -12,9 +12,9 @@ use std::io::{self, Read as _, Write as _};
 
 use serde::{Deserialize, Serialize};
 use stegcluster_stego::{
-    Codec, CoverCache, CoverFile, Digest, EmbedKind, EmbedParams, ExtractWarning, Format,
-    ImageError, MetadataPolicy, Method, MethodCapacity, OutputFormat, Passphrase, StegoError,
-    Warning, embed_robust, output_name, sniff_mime,
+    Codec, CoverCache, CoverFile, Digest, EmbedParams, ExtractWarning, Format, ImageError,
+    MetadataPolicy, Method, MethodCapacity, OutputFormat, Passphrase, StegoError, Warning,
+    embed_robust, output_name, robust_capacity, sniff_mime,
 };
 
 #[derive(Deserialize)]
@@ -22,8 +22,9 @@ use stegcluster_stego::{
 enum Request {
     /// Makes a passphrase from these random bytes.
     Generate([u8; 12]),
-    /// Checks the size of a secret. The files are the cover, the secret and a passphrase.
-    Check(EmbedOptions),
+    /// Finds what a cover holds with a passphrase. The file is the cover. The fields are those of
+    /// [`EmbedOptions`].
+    Capacity { robust: bool, is_decoded: bool },
     /// The files are the cover, the secret and the passphrase.
     Embed(EmbedOptions),
     /// The files are the image, and the key unless there is none.
@@ -47,21 +48,18 @@ struct EmbedOptions {
 #[serde(untagged)]
 enum Response {
     Generated { passphrase: String },
-    Checked { capacity_bytes: u64 },
+    Capacity { capacity_bytes: u64, methods: Vec<MethodCapacity> },
     Embedded { format: Format, warnings: Vec<Warning> },
     Extracted { name: String, mime: String, has_weak_key: bool },
     Failed(Failure),
 }
 
-/// The sizes have the names that they have in an error of the HTTP API, so that the reader and the
-/// dashboard share their advice.
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 struct Failure {
     /// The name under which the page has the message.
     failure: &'static str,
-    needed_bytes: Option<u64>,
-    available_bytes: Option<u64>,
-    fits: Vec<MethodCapacity>,
+    /// The name of a format that the program cannot read.
+    format: Option<String>,
 }
 
 #[derive(Debug)]
@@ -87,8 +85,8 @@ fn main() -> io::Result<()> {
     let image = if matches!(request, Request::Generate(_)) { Vec::new() } else { read_field()? };
     let outcome = match request {
         Request::Generate(random) => generate(random),
-        Request::Check(options) => with_params(&image, &options, check),
-        Request::Embed(options) => with_params(&image, &options, embed),
+        Request::Capacity { robust, is_decoded } => capacity(&image, robust, is_decoded),
+        Request::Embed(options) => embed(&image, &options),
         Request::Extract { image_name } => extract(&image, &image_name),
     };
     match outcome {
@@ -104,18 +102,29 @@ fn generate(random: [u8; 12]) -> Result<(), Error> {
     Ok(respond(&Response::Generated { passphrase })?)
 }
 
-/// Reads the rest of an embed's files, and calls `work` with the defaults of `stegcluster embed`.
-fn with_params(
-    cover: &[u8],
-    options: &EmbedOptions,
-    work: fn(EmbedKind, &EmbedParams<'_>) -> Result<(), Error>,
-) -> Result<(), Error> {
+/// Returns `bytes` as a cover. Nothing is cached, so its digest does not matter.
+fn cover_file(bytes: &[u8]) -> CoverFile<'_> {
+    CoverFile::with_digest(bytes, Digest([0; 32]))
+}
+
+fn capacity(cover: &[u8], robust: bool, is_decoded: bool) -> Result<(), Error> {
+    let method = is_decoded.then_some(Method::Jpeg);
+    let ordinary = stegcluster_stego::capacity(cover, method, None, true)?;
+    let capacity_bytes = if robust {
+        robust_capacity(cover_file(cover).open().map_err(StegoError::Image)?)?.capacity_bytes
+    } else {
+        ordinary.cover.capacity_bytes
+    };
+    Ok(respond(&Response::Capacity { capacity_bytes, methods: ordinary.methods })?)
+}
+
+/// Reads the rest of an embed's files, and embeds with the defaults of `stegcluster embed`.
+fn embed(cover: &[u8], options: &EmbedOptions) -> Result<(), Error> {
     let secret = read_field()?;
     let passphrase = Passphrase::from_file(read_field()?)?;
     let needs_jpeg = options.is_decoded && options.method.is_none();
     let params = EmbedParams {
-        // Nothing is cached, so the digest does not matter.
-        cover: CoverFile::with_digest(cover, Digest([0; 32])),
+        cover: cover_file(cover),
         secret: &secret,
         name: Some(&options.name),
         passphrase: Some(&passphrase),
@@ -126,19 +135,10 @@ fn with_params(
         metadata: MetadataPolicy::Drop,
         is_common: false,
     };
-    work(if options.robust { EmbedKind::Robust } else { EmbedKind::Ordinary }, &params)
-}
-
-fn check(kind: EmbedKind, params: &EmbedParams<'_>) -> Result<(), Error> {
-    let info = params.cover.open().map_err(StegoError::Image)?.info();
-    let capacity_bytes = Codec::plan(params, kind, &info)?.check_size(params)?;
-    Ok(respond(&Response::Checked { capacity_bytes })?)
-}
-
-fn embed(kind: EmbedKind, params: &EmbedParams<'_>) -> Result<(), Error> {
-    let stego = match kind {
-        EmbedKind::Robust => embed_robust(params)?,
-        EmbedKind::Ordinary => Codec::new(CoverCache::new(0)).embed(params)?,
+    let stego = if options.robust {
+        embed_robust(&params)?
+    } else {
+        Codec::new(CoverCache::new(0)).embed(&params)?
     };
     let warnings = stego.warnings.iter().map(Into::into).collect();
     respond(&Response::Embedded { format: Format::for_method(stego.method), warnings })?;
@@ -179,30 +179,21 @@ fn respond(response: &Response) -> io::Result<()> {
 
 /// Describes `error`, which is about `image`, for the page.
 fn failure(error: StegoError, image: &[u8]) -> Failure {
-    let named = |failure| Failure { failure, ..Failure::default() };
-    let sized = |failure, needed_bytes, available_bytes| Failure {
-        needed_bytes: Some(needed_bytes),
-        available_bytes,
-        ..named(failure)
-    };
+    let named = |failure| Failure { failure, format: None };
+    let unsupported = |format| Failure { failure: "unsupported", format: Some(format) };
     match error {
-        StegoError::CoverTooSmall { needed_bytes, available_bytes, fits, .. } => {
-            Failure { fits, ..sized("coverTooSmall", needed_bytes, Some(available_bytes)) }
-        }
-        StegoError::RobustTooLarge { needed_bytes, available_bytes } => {
-            sized("coverTooSmall", needed_bytes, Some(available_bytes))
-        }
-        StegoError::RobustTooWeak { needed_bytes } => sized("coverTooSmall", needed_bytes, None),
-        StegoError::SecretTooLarge { bytes, max_bytes } => {
-            sized("secretTooLarge", bytes, Some(max_bytes))
-        }
+        StegoError::CoverTooSmall { .. }
+        | StegoError::RobustTooLarge { .. }
+        | StegoError::RobustTooWeak { .. }
+        | StegoError::SecretTooLarge { .. } => named("doesNotFit"),
         StegoError::GuessablePassphrase => named("guessable"),
         StegoError::NoPayload => named("notFound"),
         StegoError::Image(ImageError::NotAnImage { .. }) if image.starts_with(b"\x89PNG") => {
             named("corrupt")
         }
-        StegoError::Image(ImageError::NotAnImage { .. } | ImageError::Unsupported { .. })
-        | StegoError::UnsuitableJpeg { .. } => named("unreadable"),
+        StegoError::Image(ImageError::NotAnImage { .. }) => named("unreadable"),
+        StegoError::Image(ImageError::Unsupported { format, .. }) => unsupported(format),
+        StegoError::UnsuitableJpeg { .. } => unsupported("JPEG".to_owned()),
         StegoError::Image(ImageError::Corrupt { .. }) => named("corrupt"),
         StegoError::Image(
             ImageError::TooManyPixels { .. }

@@ -2,7 +2,8 @@
 // result. `reader.py` puts the imported modules in front of this one.
 
 import { bytes, sentence } from "../../server/http/dashboard/page/format.js";
-import { SEND_AGAIN, SEND_AS_FILE, USE_PNG, notFoundAdvice, passphraseProblem, plainWarning, pngThatFits, resultName, tooSmallAdvice, wrappedImageAdvice } from "../../server/http/dashboard/page/secrets.js";
+import { ONLY_FILE, SEND_AGAIN, SEND_AS_ZIP, USE_PNG, chosenSecret, guardUnsavedWork, neededBytes, notFoundAdvice, passphraseProblem, plainWarning, resultName, tooSmallAdvice, wrappedImageAdvice } from "../../server/http/dashboard/page/secrets.js";
+import { program, run } from "./program.js";
 
 const TEXT_SHOWN_BYTES_MAX = 65_536;
 /** The numbers of random bytes that `../main.rs` takes. */
@@ -13,16 +14,21 @@ const NO_PASSPHRASE = "No passphrase protected this file, so anybody could have 
 const PASTE_ADVICE = "Pasting often changes an image. Save it as a file, and choose that.";
 const WEAK_KEY = "An old version of the program hid this file, and protected it less well. Tell the sender.";
 const SEND_AS_PHOTO = "You can send the image as a photo, but do not crop it or write on it. Send it to yourself first, to test your messenger.";
+const TOO_OLD = `This browser is too old for this page, or it blocks WebAssembly. The page needs ${document.getElementById("oldest").textContent}.`;
 const NO_SAFE_SIZE = "An analysis of this image can show that it hides something, but cannot read it. A small secret in an unedited JPEG from your camera is harder to notice.";
 
-/** The messages for the failures. The user may be on a phone, so none advises a command. */
+/**
+ * The messages for the failures. The user may be on a phone, so none advises a command. FORMAT
+ * stands for the name of the file's format.
+ */
 const FAILURES = {
   fileGone: "The file cannot be read. Choose it again.",
   stopped: "This browser stopped, perhaps for lack of memory. Close other tabs, or try another browser or device.",
 };
 const EXTRACT_FAILURES = {
   ...FAILURES,
-  unreadable: "This file is not an image, or this browser cannot open its format. Ask the sender for the JPEG or PNG that they made.",
+  unreadable: "This file is not an image. Ask the sender for the JPEG or PNG that they made.",
+  unsupported: "This browser cannot open this FORMAT file. Ask the sender for the JPEG or PNG that they made, inside a ZIP file.",
   corrupt: `This image is incomplete or damaged. ${SEND_AGAIN}`,
   tooLarge: "This image is too large to open. Ask the sender to use a smaller one.",
   newer: "A newer version of the program made this image. Ask the sender for a new copy of this page.",
@@ -31,7 +37,8 @@ const EXTRACT_FAILURES = {
 };
 const EMBED_FAILURES = {
   ...FAILURES,
-  unreadable: "This file is not a photo, or this browser cannot open its format. Choose a JPEG or a PNG.",
+  unreadable: "This file is not a photo. Choose a JPEG or a PNG.",
+  unsupported: "This browser cannot open this FORMAT file. Choose a JPEG or a PNG. On a phone, open the file, take a screenshot of it, and choose that. Or set the camera to JPEG, and take a new photo.",
   corrupt: "This photo is incomplete or damaged. Choose another one.",
   tooLarge: "This photo is too large. Choose a smaller one.",
   guessable: "This passphrase is too easy to guess for an image that goes through a messenger. Press Generate, or type five random words.",
@@ -44,7 +51,6 @@ const keyFile = byId("key-file");
 const message = byId("message");
 const newPassphrase = byId("new-passphrase");
 const SECRET_HINT = byId("secret-name").textContent;
-const workerUrl = URL.createObjectURL(new Blob([byId("worker").textContent], { type: "text/javascript" }));
 
 /** The image to extract from, as `{ file, isPasted }`, or null. */
 let image = null;
@@ -52,6 +58,8 @@ let image = null;
 let cover = null;
 /** The chosen file to hide, or null. */
 let secretFile = null;
+/** The program's response on what the photo holds on the chosen route, or null until it is known. */
+let capacity = null;
 /** True once the form that hides a file has its first passphrase. */
 let isReady = false;
 /** Aborts the running extraction or embed. */
@@ -61,30 +69,10 @@ let sizeCheck = new AbortController();
 
 const random = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
 const isHiding = () => location.hash === "#/embed";
+const failureText = (texts, { failure, format }) => texts[failure].replace("FORMAT", format);
 
-/**
- * Gives a job to a new worker, as soon as the `program` for it is compiled, and resolves to its
- * response. If `signal` aborts, the promise never settles.
- */
-function inWorker(program, job, signal = null) {
-  const worker = new Worker(workerUrl);
-  signal?.addEventListener("abort", () => worker.terminate());
-  program.then((module) => worker.postMessage({ module, ...job }));
-  return new Promise((resolve) => {
-    const end = (response) => {
-      worker.terminate();
-      if (!signal?.aborted) resolve(response);
-    };
-    worker.onmessage = ({ data }) => end(data);
-    worker.onerror = () => end({ failure: "stopped" });
-  });
-}
-
-/** Runs a request of `../main.rs`. */
-const run = (request, files = [], signal = null) => inWorker(program, { request, files }, signal);
-
-/** Like `run`, and shows the progress with a button that cancels. */
-async function runVisibly(activity, request, files) {
+/** Shows the progress, with a button that cancels, until `stop` is called. */
+function showBusy(activity) {
   const started = performance.now();
   const showTime = () => (byId("elapsed").textContent = `${Math.floor((performance.now() - started) / 1000)} s`);
   const timer = setInterval(showTime, 1000);
@@ -93,19 +81,24 @@ async function runVisibly(activity, request, files) {
   byId("activity").textContent = activity;
   byId("busy").hidden = false;
   byId("busy").scrollIntoView({ block: "nearest" });
-  const response = await run(request, files, attempt.signal);
-  reset();
-  return response;
 }
 
-/** Stops the running extraction or embed, and removes the last result. */
-function reset() {
+/** Stops the running extraction or embed, and removes the last error. */
+function stop() {
   attempt.abort();
   attempt = new AbortController();
-  for (const id of ["save", "save-image"]) URL.revokeObjectURL(byId(id).href);
-  byId("preview").removeAttribute("src");
-  for (const id of ["text", "used-passphrase"]) byId(id).textContent = "";
-  for (const id of ["busy", "error", "use-png", "result", "embedded"]) byId(id).hidden = true;
+  for (const id of ["busy", "error", "use-png"]) byId(id).hidden = true;
+}
+
+/** Like `stop`, and also removes the result in the section `id`. The other view keeps its own. */
+function reset(id) {
+  stop();
+  const section = byId(id);
+  section.hidden = true;
+  URL.revokeObjectURL(section.querySelector("a").href);
+  section.querySelector("a").removeAttribute("href");
+  section.querySelector("img")?.removeAttribute("src");
+  section.querySelector("#text, #used-passphrase").textContent = "";
 }
 
 /** Shows the lines that are not empty in an element, or hides it if there are none. */
@@ -116,11 +109,13 @@ function showLines(id, lines) {
 }
 
 function showError(...lines) {
+  stop();
   showLines("error", lines);
   byId("error").scrollIntoView({ block: "nearest" });
 }
 
 function showSection(id) {
+  stop();
   byId(id).hidden = false;
   byId(id).querySelector("h2").focus({ preventScroll: true });
   byId(id).scrollIntoView({ block: "nearest" });
@@ -129,21 +124,22 @@ function showSection(id) {
 // ---- Extracting ----
 
 function chooseImage(file, isPasted = false) {
-  reset();
+  reset("result");
   image = { file, isPasted };
   byId("image-name").textContent = file.name;
   passphrase.focus();
 }
 
 async function extract() {
-  reset();
+  reset("result");
   if (!image) return showError("Choose an image first.");
   const { file, isPasted } = image;
   const key = keyFile.files[0] ?? (passphrase.value ? new Blob([passphrase.value]) : null);
-  const response = await runVisibly("Looking for the secret…", { extract: { image_name: file.name } }, key ? [file, key] : [file]);
+  showBusy("Looking for the secret…");
+  const response = await run({ extract: { image_name: file.name } }, key ? [file, key] : [file], attempt.signal);
   if (!response.failure) return showSecret(response, key !== null);
   const isNotFound = response.failure === "notFound";
-  const advice = isNotFound ? notFoundAdvice(key !== null) : ((await wrappedImageAdvice(file)) ?? EXTRACT_FAILURES[response.failure]);
+  const advice = isNotFound ? notFoundAdvice(key !== null) : ((await wrappedImageAdvice(file)) ?? failureText(EXTRACT_FAILURES, response));
   showError(advice, isPasted && PASTE_ADVICE);
   if (isNotFound && !key) passphrase.focus();
 }
@@ -171,62 +167,66 @@ function togglePassphrase() {
 
 // ---- Hiding ----
 
-/** Returns the chosen file, or else the typed message as a file, or null. */
-const secret = () => secretFile ?? (message.value ? new File([message.value], "message.txt") : null);
+const secret = () => chosenSecret(secretFile, message.value);
 const isForMessenger = () => byId("as-photo").checked;
-/** `png` is a method with its bits. Without it, the photo's format decides. */
-const embedOptions = (name, png) => ({ name, robust: isForMessenger(), method: png?.method, bits: png?.bits, is_decoded: false, seed: random(SEED_BYTES) });
 
 function chooseCover(file) {
   cover = file;
   byId("cover-name").textContent = file.name;
+  onCapacityChange();
+}
+
+function chooseSecret(file) {
+  secretFile = file;
+  byId("secret-name").textContent = file ? `${file.name}, ${bytes(file.size)}` : SECRET_HINT;
+  byId("remove-secret").hidden = !file;
+  showLines("only-file", [file && message.value && ONLY_FILE]);
   onEmbedChange();
 }
 
-/** The secret is either a file or a message. The later one counts. */
-function chooseSecret(file) {
-  secretFile = file;
-  if (file) message.value = "";
-  byId("secret-name").textContent = file ? `${file.name}, ${bytes(file.size)}` : SECRET_HINT;
+function onCapacityChange() {
+  capacity = null;
+  byId("fit").hidden = true;
   onEmbedChange();
 }
 
 function onEmbedChange() {
-  reset();
+  reset("embedded");
   sizeCheck.abort();
   sizeCheck = new AbortController();
   const { signal } = sizeCheck;
   if (cover) setTimeout(() => signal.aborted || checkSize(signal), TYPING_PAUSE_MS);
 }
 
+/** Finds the `capacity` unless it is known. For a messenger, that takes as long as two embeds. */
+async function measure(signal) {
+  capacity ??= await run({ capacity: { robust: isForMessenger(), is_decoded: false } }, [cover], signal);
+}
+
+/** Like `tooSmallAdvice`, for the present form. */
+async function sizeAdvice(present) {
+  return capacity.failure ? { advice: failureText(EMBED_FAILURES, capacity) } : tooSmallAdvice(present, capacity, isForMessenger());
+}
+
 async function checkSize(signal) {
-  const file = secret() ?? new File([], "");
-  // Every passphrase takes the same room.
-  const response = await run({ check: embedOptions(file.name) }, [cover, file, new Blob(["any"])], signal);
-  byId("fit").className = response.failure ? "message" : "quiet";
-  if (response.failure) return showLines("fit", [embedAdvice(response), pngThatFits(response) && "Press “Hide it” to get that choice."]);
-  const capacity = bytes(response.capacity_bytes);
-  const holds = isForMessenger() ? `Through a messenger, this photo carries at most ${capacity}.` : `This photo holds ${capacity}.`;
-  showLines("fit", [holds]);
-}
-
-/** The outcome of an embed replaces the form's advice on the size. */
-function hideSizeCheck() {
-  sizeCheck.abort();
-  byId("fit").hidden = true;
-}
-
-function embedAdvice(response) {
-  if (response.failure === "coverTooSmall") return tooSmallAdvice(response, isForMessenger());
-  if (response.failure === "secretTooLarge") return `No image holds more than ${bytes(response.available_bytes)}. Split the file.`;
-  return EMBED_FAILURES[response.failure];
+  await measure(signal);
+  const present = secret();
+  const { failure, capacity_bytes } = capacity;
+  const fits = !failure && (!present || present.file.size <= capacity_bytes || (await neededBytes(present.file)) <= capacity_bytes);
+  if (signal.aborted) return;
+  const holds = isForMessenger() ? "Through a messenger, this photo carries" : "This photo holds";
+  const { advice, png } = fits ? { advice: `${holds} ${bytes(capacity_bytes)}.` } : await sizeAdvice(present);
+  if (signal.aborted) return;
+  byId("fit").className = fits ? "quiet" : "message";
+  showLines("fit", [advice, png && "Press “Hide it” to get that choice."]);
 }
 
 async function generate() {
   const response = await run({ generate: random(PASSPHRASE_RANDOM_BYTES) });
-  if (isHiding()) reset();
-  if (response.failure) showError(FAILURES[response.failure]);
-  else newPassphrase.value = response.passphrase;
+  if (response.failure) return showError(FAILURES[response.failure]);
+  // The first passphrase may arrive during an extraction.
+  if (isReady) reset("embedded");
+  newPassphrase.value = response.passphrase;
 }
 
 /** Returns what the form lacks, or null. */
@@ -237,16 +237,25 @@ function embedProblem() {
   return passphraseProblem(newPassphrase.value);
 }
 
+/** `png` is a method with its bits. Without it, the photo's format decides. */
 async function embed(png) {
-  reset();
+  reset("embedded");
   const problem = embedProblem();
   if (problem) return showError(problem);
-  const file = secret();
-  const response = await runVisibly("Hiding the secret…", { embed: embedOptions(file.name, png) }, [cover, file, new Blob([newPassphrase.value])]);
+  // The outcome replaces the form's advice on the size.
+  sizeCheck.abort();
+  byId("fit").hidden = true;
+  showBusy("Hiding the secret…");
+  const { signal } = attempt;
+  const present = secret();
+  const options = { name: present.file.name, robust: isForMessenger(), method: png?.method, bits: png?.bits, is_decoded: false, seed: random(SEED_BYTES) };
+  const response = await run({ embed: options }, [cover, present.file, new Blob([newPassphrase.value])], signal);
   if (!response.failure) return showStegoImage(response);
-  hideSizeCheck();
-  showError(embedAdvice(response));
-  const fitting = pngThatFits(response);
+  if (response.failure !== "doesNotFit") return showError(failureText(EMBED_FAILURES, response));
+  await measure(signal);
+  const { advice, png: fitting } = await sizeAdvice(present);
+  if (signal.aborted) return;
+  showError(advice);
   if (!fitting) return;
   byId("use-png").onclick = () => embed(fitting);
   byId("use-png").hidden = false;
@@ -260,9 +269,8 @@ function showStegoImage({ content, format, warnings }) {
   Object.assign(byId("save-image"), { href: url, download: name });
   byId("preview").src = url;
   byId("used-passphrase").textContent = newPassphrase.value;
-  byId("how-to-send").textContent = isForMessenger() ? SEND_AS_PHOTO : SEND_AS_FILE;
+  byId("how-to-send").textContent = isForMessenger() ? SEND_AS_PHOTO : SEND_AS_ZIP;
   showLines("embed-warning", warnings.map((warning) => (warning.code === "no_safe_size" ? NO_SAFE_SIZE : sentence(plainWarning(warning).message))));
-  hideSizeCheck();
   showSection("embedded");
 }
 
@@ -274,8 +282,10 @@ function showForm() {
   byId("loading").hidden = !isHiding() || isReady;
 }
 
+/** Each view keeps its form and its result, and running work goes on. */
 function showView() {
-  reset();
+  for (const id of ["error", "use-png"]) byId(id).hidden = true;
+  document.body.className = isHiding() ? "hiding" : "extracting";
   showForm();
   const [extractLink, embedLink] = byId("views").children;
   extractLink.setAttribute("aria-current", String(!isHiding()));
@@ -305,24 +315,6 @@ function onSubmit(id, listener) {
   });
 }
 
-/** Returns the bytes that an element holds as base64. */
-function bytesIn(id) {
-  const binary = atob(byId(id).textContent);
-  const decoded = new Uint8Array(binary.length);
-  for (let i = 0; i < binary.length; i += 1) decoded[i] = binary.charCodeAt(i);
-  return decoded;
-}
-
-/** Compiles the program. The page holds it as LZMA, and `../unpack.rs` as gzip. */
-async function compile() {
-  const inflated = new Blob([bytesIn("unpacker")]).stream().pipeThrough(new DecompressionStream("gzip"));
-  const unpacker = await WebAssembly.compile(await new Response(inflated).arrayBuffer());
-  const { content } = await inWorker(Promise.resolve(unpacker), { packed: bytesIn("module") });
-  return WebAssembly.compile(content);
-}
-
-const program = compile();
-
 onSubmit("form", extract);
 onFile("image", chooseImage);
 // The passphrase and the key file exclude each other. The later one counts.
@@ -333,15 +325,21 @@ byId("reveal").addEventListener("click", togglePassphrase);
 onSubmit("embed-form", embed);
 onFile("cover", chooseCover);
 onFile("secret-file", chooseSecret);
+// Whoever types wants to hide the message.
 message.addEventListener("input", () => chooseSecret(null));
-for (const id of ["as-file", "as-photo"]) byId(id).addEventListener("change", onEmbedChange);
-newPassphrase.addEventListener("input", reset);
+byId("remove-secret").addEventListener("click", () => chooseSecret(null));
+guardUnsavedWork(message, "save-image", secret);
+for (const id of ["as-file", "as-photo"]) byId(id).addEventListener("change", onCapacityChange);
+newPassphrase.addEventListener("input", () => reset("embedded"));
 byId("generate").addEventListener("click", generate);
 byId("use-png").textContent = USE_PNG;
 
-byId("cancel").addEventListener("click", reset);
+byId("cancel").addEventListener("click", stop);
 addEventListener("hashchange", showView);
-addEventListener("paste", (event) => accept(event.clipboardData.files[0], event.target, true));
+addEventListener("paste", ({ clipboardData, target }) => {
+  // A word processor copies a text together with a picture of it.
+  if (target !== message || !clipboardData.getData("text/plain")) accept(clipboardData.files[0], target, true);
+});
 addEventListener("dragover", (event) => event.preventDefault());
 addEventListener("drop", (event) => {
   if (event.target === keyFile) return;
@@ -357,6 +355,9 @@ try {
   await generate();
   isReady = true;
   showForm();
-} catch {
+} catch (error) {
+  // Of the features that the page needs, browsers got SIMD and `DecompressionStream` last.
+  const isTooOld = !globalThis.WebAssembly || !globalThis.DecompressionStream || error instanceof WebAssembly.CompileError;
+  byId("no-script").textContent = isTooOld ? TOO_OLD : FAILURES.stopped;
   for (const child of document.querySelector("main").children) child.hidden = !child.matches("h1, #no-script");
 }

@@ -11,7 +11,7 @@ import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { Cluster, fetchAsOwner, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
-import { asksBeforeUnload, assertAccessible, close, download, drop, healthyLeader, press, show, textIs, withPage } from "./page.mjs";
+import { asksBeforeUnload, assertAccessible, close, cutAsAdvised, download, drop, healthyLeader, letter, press, show, textIs, withPage } from "./page.mjs";
 
 const ASSETS = new URL("../../../assets/", import.meta.url);
 const COVER = await readFile(new URL("dandelions.jpg", ASSETS));
@@ -228,7 +228,7 @@ describe("three nodes", () => {
       await page.waitForSelector("#embed-download");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
       assert.equal(download.suggestedFilename(), "image.jpg");
-      assert.ok(await page.isVisible("#embed-advice"));
+      assert.match(await page.innerText("#embed-advice"), /ZIP file/);
       assert.equal((await readFile(await download.path())).readUInt16BE(0), 0xffd8);
 
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
@@ -458,10 +458,87 @@ describe("three nodes", () => {
       await page.click("#extract-form button[type=submit]");
       assert.deepEqual((await download(page, "#extracted-download")).bytes, content);
       assert.equal(await page.getAttribute("#extracted-download", "download"), name);
+
+      // The PNG's method was for that one embed.
+      await show(page, "embed");
+      await page.fill("#embed-text", "noon");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome dl", /Methodadaptive/);
     });
   });
 
-  test("an embed whose node fails goes to another one on this machine, or names the next step", async () => {
+  test("a letter that is too long for a messenger gets one amount, and fits after one cut", async () => {
+    await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
+      await page.setInputFiles("#embed-cover input", png);
+      await page.check("#embed-messenger");
+      const text = letter(12_000);
+      await page.fill("#embed-text", text);
+      await textIs(page, "#capacity-text", /too long/);
+      const advice = await page.textContent("#capacity-text");
+      await page.click("#embed-form button[type=submit]");
+      assert.equal(await page.textContent("#embed-outcome .message.bad"), `Could not embed the file. ${advice}`);
+      await page.fill("#embed-text", cutAsAdvised(text, advice));
+      await textIs(page, "#capacity-text", /The secret takes/);
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-download");
+    });
+  });
+
+  test("a typed message and an unsaved image are kept, or the page asks", async () => {
+    await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
+      await page.fill("#embed-text", "Dear Ann");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      assert.equal(await page.inputValue("#embed-text"), "Dear Ann");
+      assert.ok(await page.isVisible("#embed-only-file"));
+      assert.ok(await asksBeforeUnload(page));
+      await page.click("#embed-secret .remove");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome dl", /Secret8 bytes/);
+      assert.ok(await asksBeforeUnload(page));
+      await download(page, "#embed-download");
+      assert.ok(!(await asksBeforeUnload(page)));
+    });
+  });
+
+  test("Forget token leaves nothing private in any view or tab", async () => {
+    const stego = execFileSync(process.env.STEGCLUSTER, ["embed", "-", "--no-passphrase", "--out", "-"], { input: SECRET, stdio: "pipe", maxBuffer: Infinity });
+    await withPage(`${cluster.url("n1")}/#/mark`, {}, async (page) => {
+      await page.setInputFiles("#mark-image input", png);
+      await page.fill("#mark-names", "private person");
+      await page.click("#mark-form [type=submit]");
+      await page.waitForSelector("#mark-manifest");
+      await show(page, "embed");
+      await page.fill("#embed-text", "private letter");
+      await page.fill("#embed-pass", "private passphrase");
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", { ...png, name: "private.png", buffer: stego });
+      await page.click("#extract-form button[type=submit]");
+      await page.waitForSelector("#extracted-text");
+      const other = await page.context().newPage();
+      await other.goto(`${cluster.url("n1")}/#token=${await cluster.adminToken("n1")}`);
+      await show(other, "extract");
+      await other.fill("#extract-pass", "private passphrase");
+
+      page.on("dialog", () => assert.fail("the page asks, and so may keep something"));
+      await Promise.all([page.waitForEvent("load"), other.waitForEvent("load"), page.click("#forget-token")]);
+      for (const tab of [page, other]) {
+        const left = await tab.evaluate(() => [document.body.textContent, ...[...document.querySelectorAll("input, textarea")].map((field) => field.value)].join());
+        assert.doesNotMatch(left, /private(\.png| person| letter| passphrase)|What nobody should see/);
+        assert.equal(await tab.evaluate(() => sessionStorage["stegcluster.token"]), "");
+      }
+      await until("the marked copies to be deleted", () => page.evaluate(async () => (await indexedDB.databases()).length === 0));
+    });
+  });
+
+  test("an old browser is told which version it needs", async () => {
+    await withPage("about:blank", {}, async (page) => {
+      await page.addInitScript(() => delete AbortSignal.any);
+      await page.goto(cluster.url("n1"));
+      assert.match(await page.innerText("body"), /^This browser is too old[^\n]*Safari 17\.5\.$/);
+    });
+  });
+
+  test("an embed or an extract whose node fails goes to another one on this machine, or names the next step", async () => {
     await withPage(`${cluster.url("n1")}/#/embed`, {}, async (page) => {
       await healthyLeader(page);
       await until("a stream to each node", () => page.evaluate(async () => (await import("./page/streams.js")).reachable().length === 3));
@@ -469,6 +546,14 @@ describe("three nodes", () => {
       await page.route(`${cluster.url("n1")}/api/v1/embed`, (route) => route.abort("connectionreset"));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome dl", /Created byn[23]/);
+      const image = await download(page, "#embed-download");
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", image.path);
+      await page.fill("#extract-pass", await page.inputValue("#embed-pass"));
+      await page.route(`${cluster.url("n1")}/api/v1/extract`, (route) => route.abort("connectionreset"));
+      await page.click("#extract-form button[type=submit]");
+      await textIs(page, "#extract-outcome dl", /Extracted byn[23]/);
+      await show(page, "embed");
       await page.route("**/api/v1/embed", (route) => route.abort("connectionreset"));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /failed before the response arrived; try again/);
@@ -622,10 +707,11 @@ describe("three nodes", () => {
       assert.equal(await page.getAttribute("#records-table tbody button", "aria-label"), "Details of record 0-new");
       await page.click("#records-next");
       await textIs(page, "#records-page", /^Page 2$/);
-      await page.waitForFunction(() => document.querySelectorAll("#records-table tbody tr").length < 25);
+      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1000`)).json();
+      await page.waitForSelector('#records-table [aria-label="Details of record 0-new"]', { state: "detached" });
+      await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, Math.min(25, records.length - 25));
       await page.click("#records-back");
       await textIs(page, "#records-page", /^Page 1$/);
-      const { records } = await (await fetchAsOwner(`${cluster.url("n1")}/api/v1/records?limit=1000`)).json();
       const adaptive = records.filter(({ method }) => method === "adaptive").length;
       await page.fill("#records-search", "adaptive");
       await page.waitForFunction((count) => document.querySelectorAll("#records-table tbody tr").length === count, adaptive);
@@ -1930,9 +2016,10 @@ test("a node with tokens requires one, and each token allows its role", async ()
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /Could not embed the file.*use a token with the role embed/);
-      await page.click("#forget-token");
+      await Promise.all([page.waitForEvent("load"), page.click("#forget-token")]);
       await page.fill("#token-input", embedder);
       await page.keyboard.press("Enter");
+      await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-download");
     });

@@ -2,6 +2,7 @@
 // or violated its own Content-Security-Policy.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
@@ -107,3 +108,18 @@ export async function drop(page, selector, ...paths) {
 
 /** Returns true if the browser would ask before it leaves the page. */
 export const asksBeforeUnload = (page) => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));
+
+/** Returns a letter of `length` characters, which compresses about as well as a real one. */
+export function letter(length, alphabet = "etaoinshrdlucmfw") {
+  const characters = [...alphabet];
+  const random = createHash("shake256", { outputLength: 2 * length + 4000 }).update(alphabet).digest();
+  const words = Array.from({ length: 500 }, (_, i) => Array.from(random.subarray(8 * i, 8 * i + 2 + (i % 7)), (byte) => characters[byte % characters.length]).join(""));
+  const text = Array.from({ length }, (_, i) => words[Math.floor((random.readUInt16LE(4000 + 2 * i) / 65_536) ** 2 * words.length)]).join(" ");
+  return [...text].slice(0, length).join("");
+}
+
+/** Returns `text` without as many characters at its end as the `advice` names. */
+export function cutAsAdvised(text, advice) {
+  const count = Number(advice.match(/is ([\d,]+) characters too long/)[1].replaceAll(",", ""));
+  return [...text].slice(0, -count).join("");
+}

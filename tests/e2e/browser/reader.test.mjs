@@ -1,5 +1,5 @@
-// Compares the reader with `stegcluster extract` and `embed`, in Chromium and in Firefox. `make
-// release` runs this.
+// Compares the reader with `stegcluster extract` and `embed`, in Chromium, Firefox and WebKit. `make
+// release` runs all of this, and `make test-slow` the tests in WebKit that are not marked as slow.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -14,7 +14,7 @@ import { pathToFileURL } from "node:url";
 import { crc32, deflateRawSync, deflateSync } from "node:zlib";
 import { LAUNCHERS } from "./browsers.mjs";
 import { Cluster } from "./cluster.mjs";
-import { close, download, withPage } from "./page.mjs";
+import { asksBeforeUnload, close, cutAsAdvised, download, letter, textIs, withPage } from "./page.mjs";
 
 const { STEGCLUSTER, READER } = process.env;
 const ROOT = resolve(import.meta.dirname, "../../..");
@@ -98,14 +98,17 @@ const robust = embed("robust.jpg", note, "--cover", photo, "--robust", "--passph
 const testdata = (name) => join(ROOT, "tests/it/testdata", name);
 const binaryKey = write("binary-key", Buffer.from("808182", "hex"));
 
-const cases = [
+const mainCases = [
   { image: keyed, key },
   { image: plain },
   { image: robust, key },
-  { image: robust, key: write("pasted", ` F${PASSPHRASE.slice(1)}`) },
   // The module has no decoder for this format. The file is docs/vectors/robust.jpg, saved by
   // Pillow.
   { image: join(import.meta.dirname, "robust.avif"), key: write("horse", "correct horse") },
+  { image: note, error: /not an image/ },
+];
+const otherCases = [
+  { image: robust, key: write("pasted", ` F${PASSPHRASE.slice(1)}`) },
   { image: await recompress(robust, "received.jpg", "image/jpeg"), key },
   { image: await recompress(robust, "received.webp", "image/webp"), key },
   { image: join(ROOT, "docs/vectors/robust.jpg"), key: write("horse", "correct horse") },
@@ -118,7 +121,7 @@ const cases = [
   { image: keyed, error: /^Enter the passphrase/ },
   { image: write("cut.jpg", readFileSync(keyed).subarray(0, 50_000)), key, error: /incomplete or damaged/ },
   { image: write("cut.png", readFileSync(plain).subarray(0, 500)), error: /incomplete or damaged/ },
-  { image: note, error: /not an image/ },
+  { image: write("layers.psd", "8BPS\0\x01"), error: /cannot open this PSD file.*ZIP/ },
   { image: write("holiday.zip", Buffer.from("PK\x03\x04 and so on")), error: /Unpack it/ },
   { image: write("holiday.pdf", "%PDF-1.7\n"), error: /This is a PDF.*Ask the sender/ },
   { image: write("pixel-bomb.png", png(100_000, 100_000, Buffer.alloc(1000))), error: /too large to open/ },
@@ -126,30 +129,35 @@ const cases = [
 ];
 for (const release of ["0.1.0", "0.2.0", "0.3.0", "0.4.0"].map((version) => join(ROOT, "tests/releases", version))) {
   for (const name of readdirSync(join(release, "stego"))) {
-    cases.push({ image: join(release, "stego", name), key: name.startsWith("keyed") ? join(release, "passphrase.txt") : undefined });
+    otherCases.push({ image: join(release, "stego", name), key: name.startsWith("keyed") ? join(release, "passphrase.txt") : undefined });
   }
 }
 
-// Every method at a seeded size and at its capacity, in covers of several shapes. A name would take
-// some of the capacity, so `embed` leaves it out of the largest secrets.
-for (const [resizeWidth, resizeHeight] of [[1920, 1080], [1080, 1920], [1500, 1500], [2401, 803]]) {
-  const shape = `${resizeWidth}x${resizeHeight}`;
-  const cover = await recompress(photo, `${shape}.jpg`, "image/jpeg", { resizeWidth, resizeHeight }, 0.92);
-  const capacity = JSON.parse(execFileSync(STEGCLUSTER, ["capacity", cover, "--robust", "--encrypted", "--json"]));
-  const plans = [
-    { flags: ["--robust"], capacity_bytes: capacity.robust.capacity_bytes },
-    // The shape matters less to the other methods, so they get only the odd one.
-    ...(resizeWidth % 2 ? capacity.methods : []).map(({ method, bits, capacity_bytes }) => ({ flags: ["--method", method, "--bits", `${bits}`], capacity_bytes })),
-  ];
-  for (const { flags, capacity_bytes } of plans) {
-    const label = shape + flags.join("");
-    for (const size of [noise(label, 4).readUInt32LE() % capacity_bytes, capacity_bytes]) {
-      cases.push({ image: embed(`${label}-${size}`, write("sized", noise(size, size)), "--cover", cover, "--passphrase-file", key, ...flags), key });
+/**
+ * Returns a case for every method at a seeded size and at its capacity, in covers of several shapes.
+ * A name would take some of the capacity, so `embed` leaves it out of the largest secrets.
+ */
+async function makeSizedCases() {
+  const images = [embed("largest.jpg", write("largest", noise("largest", 4096)), "--cover", photo, "--robust", "--passphrase-file", key)];
+  for (const [resizeWidth, resizeHeight] of [[1920, 1080], [1080, 1920], [1500, 1500], [2401, 803]]) {
+    const shape = `${resizeWidth}x${resizeHeight}`;
+    const cover = await recompress(photo, `${shape}.jpg`, "image/jpeg", { resizeWidth, resizeHeight }, 0.92);
+    const capacity = JSON.parse(execFileSync(STEGCLUSTER, ["capacity", cover, "--robust", "--encrypted", "--json"]));
+    const plans = [
+      { flags: ["--robust"], capacity_bytes: capacity.robust.capacity_bytes },
+      // The shape matters less to the other methods, so they get only the odd one.
+      ...(resizeWidth % 2 ? capacity.methods : []).map(({ method, bits, capacity_bytes }) => ({ flags: ["--method", method, "--bits", `${bits}`], capacity_bytes })),
+    ];
+    for (const { flags, capacity_bytes } of plans) {
+      const label = shape + flags.join("");
+      for (const size of [noise(label, 4).readUInt32LE() % capacity_bytes, capacity_bytes]) {
+        images.push(embed(`${label}-${size}`, write("sized", noise(size, size)), "--cover", cover, "--passphrase-file", key, ...flags));
+      }
     }
   }
+  return images.map((image) => ({ image, key }));
 }
-const LARGEST_ROBUST = write("largest", noise("largest", 4096));
-cases.push({ image: embed("largest.jpg", LARGEST_ROBUST, "--cover", photo, "--robust", "--passphrase-file", key), key });
+let sizedCases = null;
 
 /** Returns what the command gives: the file's name and its bytes in base64, or an error. */
 function withCommand({ image, key, keyFile }) {
@@ -176,9 +184,14 @@ async function withReader(page, { image, key, keyFile }) {
   });
 }
 
+async function showView(page, view) {
+  await page.click(`nav a[href="#/${view}"]`);
+  await page.waitForSelector(view === "embed" ? "#embed-form" : "#form");
+}
+
 /** Fills in what is given of the form that hides a file. */
 async function fillIn(page, { cover, secret, message, isRobust, passphrase }) {
-  if (await page.isHidden("#embed-form")) await page.getByRole("link", { name: "Hide a file" }).click();
+  if (await page.isHidden("#embed-form")) await showView(page, "embed");
   if (cover) await page.setInputFiles("#cover", cover);
   if (isRobust !== undefined) await page.check(isRobust ? "#as-photo" : "#as-file");
   if (secret) await page.setInputFiles("#secret-file", secret);
@@ -191,6 +204,10 @@ async function hide(page, button = "#embed") {
   await page.click(button);
   await page.waitForSelector("#embedded:not([hidden]), #error:not([hidden])", { timeout: 120_000 });
   if (await page.isVisible("#error")) return { error: await page.textContent("#error") };
+  return shownImage(page);
+}
+
+async function shownImage(page) {
   const { name, base64 } = await page.evaluate(() => globalThis.linkedFile("save-image"));
   return { image: write(`hidden-${name}`, Buffer.from(base64, "base64")), key: write("shown-key", await page.textContent("#used-passphrase")) };
 }
@@ -252,7 +269,7 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       return page;
     }
 
-    test("gives the same file as the command, or fails too and advises no command", async () => {
+    async function compareWithCommand(cases) {
       const page = await open();
       for (const one of cases) {
         const actual = await withReader(page, one);
@@ -266,9 +283,16 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
           assert.deepEqual(actual, expected, one.image);
         }
       }
+    }
+
+    test("gives the same file as the command, or fails too and advises no command", () => compareWithCommand(mainCases));
+
+    test("slow: gives the same file as the command for old and odd images, and at every capacity", async () => {
+      sizedCases ??= await makeSizedCases();
+      await compareWithCommand([...otherCases, ...sizedCases]);
     });
 
-    test("hides a file for the command, with a generated passphrase and without metadata", async () => {
+    test("slow: hides a file for the command, with a generated passphrase and without metadata", async () => {
       const page = await open();
       const jpeg = readFileSync(photo);
       const comment = Buffer.from("\xff\xfe\x00\x0ftaken at home", "latin1");
@@ -281,6 +305,7 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       assert.ok(withCommand({ image: hidden.image }).error);
       assert.ok(!readFileSync(hidden.image).includes("taken at home"));
       assert.doesNotMatch(await page.innerText("#embedded"), /\d{4} bytes|payload|robust/);
+      assert.match(await page.textContent("#how-to-send"), /ZIP file/);
 
       // The module cannot decode an AVIF.
       for (const [cover, extension] of [[join(ROOT, "assets/astronaut.png"), /\.png$/], [join(import.meta.dirname, "robust.avif"), /\.jpg$/]]) {
@@ -291,7 +316,7 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       }
     });
 
-    test("hides a secret that survives a messenger", async () => {
+    test("slow: hides a secret that survives a messenger", async () => {
       const page = await open();
       for (const [cover, secret] of [[photo, write("letter", noise("letter", 3000))], [await screenshot(), note]]) {
         await fillIn(page, { cover, secret, isRobust: true, passphrase: PASSPHRASE });
@@ -313,21 +338,111 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
     test("checks the size at once, and offers what would fit", async () => {
       const page = await open();
       await fillIn(page, { cover: photo, secret: write("18k", noise(18, 18_000)), isRobust: true });
-      await page.locator("#fit").getByText(/too large.*No, I send it as a file/).waitFor();
+      await textIs(page, "#fit", /too large.*No, I send it as a file/);
+      await fillIn(page, { secret: write("huge", noise("huge", 4_000_000)), isRobust: false });
+      assert.match((await hide(page)).error, /holds 38\.8 KiB\. Even with the strongest changes, a PNG of it holds only 2\.97 MiB/);
       // This needs two bits of each sample.
       const secret = write("large.pdf", noise("large", 1_000_000));
-      await fillIn(page, { secret, isRobust: false });
-      assert.match((await hide(page)).error, /holds 38\.8 KiB\. With stronger changes, a PNG of it holds the secret/);
+      await fillIn(page, { secret });
+      assert.match((await hide(page)).error, /holds 38\.8 KiB\. With stronger changes, a PNG of it holds the secret, or up to 1\.48 MiB/);
       assert.deepEqual(withCommand(await hide(page, "#use-png")), asExtracted(secret));
+    });
+
+    test("a letter that is too long for a messenger fits after one cut", async () => {
+      const page = await open();
+      const text = letter(20_000, "оеаинтсрвлкмдпуя");
+      await fillIn(page, { cover: photo, message: text, isRobust: true });
+      await textIs(page, "#fit", /too long/);
+      const advice = await page.textContent("#fit");
+      assert.equal((await hide(page)).error, advice);
+      const message = cutAsAdvised(text, advice);
+      await fillIn(page, { message });
+      assert.equal(withCommand(await hide(page)).base64, Buffer.from(message).toString("base64"));
+    });
+
+    test("slow: any secret that is too long fits after one cut, also in a plain photo", async () => {
+      const page = await open();
+      const blurred = await recompress(await recompress(photo, "tiny.png", "image/png", { resizeWidth: 120 }), "blurred.jpg", "image/jpeg", { resizeWidth: 1280 }, 0.92);
+      for (const [cover, isRobust, text] of [[blurred, true, letter(15_000)], [photo, true, letter(15_000, "的一是不了人我在有他😀🌷")], [photo, false, letter(150_000)]]) {
+        await fillIn(page, { cover, message: text, isRobust });
+        await fillIn(page, { message: cutAsAdvised(text, (await hide(page)).error) });
+        assert.equal((await hide(page)).error, undefined);
+      }
+    });
+
+    test("keeps a typed message and an unsaved image, or asks", async () => {
+      const page = await open();
+      await fillIn(page, { cover: photo });
+      assert.ok(!(await asksBeforeUnload(page)));
+      await fillIn(page, { message: "Dear Ann" });
+      await page.$eval("#message", (message) => {
+        const clipboardData = { files: [new File([], "picture.png")], getData: () => "text from a word processor" };
+        message.dispatchEvent(Object.assign(new Event("paste", { bubbles: true }), { clipboardData }));
+      });
+      assert.ok(await page.isHidden("#only-file"));
+      await fillIn(page, { secret: note });
+      assert.equal(await page.inputValue("#message"), "Dear Ann");
+      assert.ok(await page.isVisible("#only-file"));
+      assert.ok(await asksBeforeUnload(page));
+      await page.click("#remove-secret");
+
+      // The embed goes on in the other view, and its image outlives an extraction.
+      await page.click("#embed");
+      await showView(page, "extract");
+      await page.waitForFunction(() => !document.getElementById("embedded").hidden);
+      assert.ok(await page.isHidden("#embedded"));
+      await withReader(page, { image: plain });
+      await showView(page, "embed");
+      assert.deepEqual([await page.isVisible("#embedded"), await page.isVisible("#result")], [true, false]);
+      assert.equal(withCommand(await shownImage(page)).base64, btoa("Dear Ann"));
+      assert.ok(await asksBeforeUnload(page));
+      await page.$eval("#save-image", (link) => link.addEventListener("click", (event) => event.preventDefault()));
+      await page.click("#save-image");
+      assert.ok(!(await asksBeforeUnload(page)));
+    });
+
+    test("names a format that it cannot open, and a step for a phone", async () => {
+      const page = await open();
+      for (const [format, start] of [["HEIC", "\0\0\0\x14ftypheic\0\0\0\0mif1"], ["AVIF", "\0\0\0\x14ftypavif\0\0\0\0mif1"], ["TIFF", "II*\0\x08\0\0\0"], ["camera RAW", "FUJIFILMCCD-RAW"]]) {
+        await fillIn(page, { cover: write(format, start), message: "noon" });
+        assert.match((await hide(page)).error, new RegExp(`cannot open this ${format} file.*On a phone`));
+      }
+    });
+
+    test("reports each failure of a worker", async () => {
+      const page = await open();
+      await showView(page, "embed");
+      await showView(page, "extract");
+      for (const fault of ["start", "send", "job"]) {
+        await page.evaluate((fault) => {
+          globalThis.RealWorker ??= Worker;
+          globalThis.Worker = class extends globalThis.RealWorker {
+            constructor(url) {
+              if (fault === "start") throw new DOMException("blocked", "SecurityError");
+              super(url);
+            }
+
+            postMessage = () => super.postMessage(fault === "send" ? () => "cannot be cloned" : {});
+          };
+        }, fault);
+        assert.match((await withReader(page, { image: plain })).error, /This browser stopped/, fault);
+      }
     });
 
     test("shows the progress of an embed, and cancels it", async () => {
       const page = await open();
       await fillIn(page, { cover: photo, message: "noon" });
-      const states = await page.evaluate(() => {
-        const { terminate } = Worker.prototype;
+      await textIs(page, "#fit", /This photo holds/);
+      const states = await page.evaluate(async () => {
+        const { postMessage, terminate } = Worker.prototype;
         let endedWorkers = 0;
         document.getElementById("embed").click();
+        await new Promise((started) => {
+          Worker.prototype.postMessage = function (...job) {
+            postMessage.apply(this, job);
+            started();
+          };
+        });
         const wasBusy = document.querySelector("progress").checkVisibility();
         Worker.prototype.terminate = function () {
           endedWorkers += 1;
@@ -375,30 +490,44 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       assert.ok((await page.evaluate(() => globalThis.ticksWhileBusy)) > 5);
     });
 
-    test("makes no request from a web server, and may make none", async () => {
+    test("works from a web server, makes no request, and may make none", async (context) => {
       const paths = [];
       const server = createServer((request, response) => {
         paths.push(request.url);
         response.setHeader("Content-Type", "text/html").end(readFileSync(READER));
       });
       await new Promise((listening) => server.listen(0, "127.0.0.1", listening));
-      try {
-        const page = await open({}, `http://127.0.0.1:${server.address().port}/reader.html`);
-        assert.equal((await withReader(page, { image: keyed, key })).name, "note.txt");
-        const attempts = await page.evaluate(() => {
-          const attempt = `fetch("${location.origin}/leak").then(() => "sent", () => "refused").then(postMessage)`;
-          const worker = new Worker(URL.createObjectURL(new Blob([attempt])));
-          const inWorker = new Promise((done) => (worker.onmessage = ({ data }) => done(data)));
-          return Promise.all([fetch("/leak").then(() => "sent", () => "refused"), inWorker]);
-        });
-        assert.deepEqual([attempts, paths], [["refused", "refused"], ["/reader.html"]]);
-      } finally {
-        server.close();
-        server.closeAllConnections();
-      }
+      context.after(() => server.close().closeAllConnections());
+      const page = await open({}, `http://127.0.0.1:${server.address().port}/reader.html`);
+      assert.equal((await withReader(page, { image: keyed, key })).name, "note.txt");
+      await fillIn(page, { cover: photo, secret: note });
+      assert.deepEqual(withCommand(await hide(page)), asExtracted(note));
+      const attempts = await page.evaluate(() => {
+        const attempt = `fetch("${location.origin}/leak").then(() => "sent", () => "refused").then(postMessage)`;
+        const worker = new Worker(URL.createObjectURL(new Blob([attempt], { type: "text/javascript" })));
+        const inWorker = new Promise((done) => (worker.onmessage = ({ data }) => done(data)));
+        return Promise.all([fetch("/leak").then(() => "sent", () => "refused"), inWorker]);
+      });
+      assert.deepEqual([attempts, paths], [["refused", "refused"], ["/reader.html"]]);
     });
 
     if (name !== "Chromium") return;
+
+    test("tells an old browser which version it needs, and reports a worker that fails at the start", async () => {
+      const faults = [
+        ["delete globalThis.DecompressionStream", /too old.*Safari 16\.4/],
+        ["delete globalThis.WebAssembly", /too old.*Safari 16\.4/],
+        ["WebAssembly.compile = () => Promise.reject(new WebAssembly.CompileError())", /too old.*Safari 16\.4/],
+        ["Worker.prototype.postMessage = () => null.fail", /This browser stopped/],
+      ];
+      for (const [fault, text] of faults) {
+        const page = await browser.newPage();
+        await page.addInitScript(fault);
+        await page.goto(pathToFileURL(READER).href);
+        await textIs(page, "#no-script:not([hidden])", text);
+        assert.ok(await page.isHidden("#form"));
+      }
+    });
 
     test("saves the file", async () => {
       const page = await open();

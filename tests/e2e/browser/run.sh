@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
 # With a second argument, the reader's HTML file, it tests that instead. This also needs Firefox (or
-# FIREFOX=/path/to/it).
+# FIREFOX=/path/to/it), WebKitWebDriver and Xvfb. With `quick` as the third, it runs only the
+# faster tests in WebKit, which need neither Firefox nor a binary that contains the reader.
 #
 # Needs Node 26 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The
 # first run also needs the network, to download the packages in package-lock.json. If something
@@ -64,6 +65,11 @@ if [ -z "$reader" ]; then
   skip e2e/browser/laptops 'This user may not create network namespaces.'
 fi
 
+{ have WebKitWebDriver && have Xvfb; } || skip e2e/browser/reader 'There is no WebKit (Debian: apt-get install webkit2gtk-driver xvfb).'
 firefox=${FIREFOX:-$(command -v firefox || command -v firefox-esr || true)}
-[ -n "$firefox" ] || skip e2e/browser 'There is no Firefox (Debian: apt-get install firefox-esr).'
+if [ "${3:-}" = quick ]; then
+  node_test+=('--test-name-pattern=^WebKit' '--test-skip-pattern=^slow:')
+elif [ -z "$firefox" ]; then
+  skip e2e/browser 'There is no Firefox (Debian: apt-get install firefox-esr).'
+fi
 "${known_environment[@]}" "READER=$reader" "FIREFOX=$firefox" "${node_test[@]}" reader.test.mjs

@@ -24,7 +24,7 @@ function loadToken() {
   }
 }
 
-function setToken(value) {
+export function setToken(value) {
   const isMalformed = !TOKEN_FORM.test(value);
   token = isMalformed ? "" : value;
   if (value) refusal = isMalformed ? MALFORMED : "";
@@ -140,5 +140,4 @@ export function startAccess() {
   // A link that is pasted into an open dashboard does not reload the page.
   addEventListener("hashchange", takeLinkToken);
   showButton();
-  byId("forget-token").addEventListener("click", () => setToken(""));
 }

@@ -5,7 +5,7 @@ import { NAMES_NEED_TOKEN, promptToken, refuseToken, tokenFor } from "./access.j
 import { note, prose } from "./dom.js";
 import { sha256 } from "./sha256.js";
 import { clusterHeader, isOwnMachine, state } from "./state.js";
-import { baseUrl, isGone, ownNode, withStreams } from "./streams.js";
+import { baseUrl, isGone, otherOwnNode, ownNode, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
 
 /** The most that the files of one request may have, from `api/limits.rs`. */
@@ -69,16 +69,31 @@ function proxyError(node, status) {
 
 /**
  * Sends a request and returns its successful response, whose `node` names the node that responded.
+ * If that node fails, tries each other one on the same machine. An admin action is not repeated.
  *
- * @param {object} options `node`: use this node, which may be on another machine, so send it
- *   nothing private; `adminAction`: what needs the admin token, such as "crash n1", for its prompt;
- *   `isLost`: returns true if the request should stop waiting for its node; `isLarge`: the
+ * @param {object} options `node`: use only this node, which may be on another machine, so send
+ *   it nothing private; `adminAction`: what needs the admin token, such as "crash n1", for its
+ *   prompt; `isLost`: returns true if the request should stop waiting for its node; `isLarge`: the
  *   browser should keep the body on its disk; all others are passed to `fetch`.
  */
-export async function request(path, { node = ownNode(), ...init } = {}) {
+export async function request(path, { node, ...init } = {}) {
   if (init.body instanceof FormData) checkFiles(path, init.body);
-  const send = () => requestNode(node, path, init);
+  const send = () => (node || init.adminAction ? requestNode(node ?? ownNode(), path, init) : requestOwnNodes(path, init));
   return init.method === "POST" ? withStreams(send) : send();
+}
+
+async function requestOwnNodes(path, init) {
+  const failed = [];
+  let node = ownNode();
+  for (;;) {
+    try {
+      return await requestNode(node, path, init);
+    } catch (error) {
+      failed.push(node);
+      node = otherOwnNode(failed);
+      if (error.code !== "unreachable" || !node) throw error;
+    }
+  }
 }
 
 /** Throws if a node would refuse the files of a form only after a long upload. */

@@ -7,8 +7,8 @@ import { DropZone } from "./drop.js";
 import { downloadLink, drawChanges, fromBase64, showBlob, showImage } from "./image.js";
 import { Outcome, onSubmit, resultHead } from "./outcome.js";
 import { onShown } from "./router.js";
-import { SEND_AS_FILE, USE_PNG, passphraseProblem, plainWarning, pngThatFits, resultName, tooSmallAdvice, withPlainSizes } from "./secrets.js";
-import { baseUrl, otherOwnNode, ownNode } from "./streams.js";
+import { ONLY_FILE, SEND_AS_ZIP, USE_PNG, chosenSecret, guardUnsavedWork, neededBytes, passphraseProblem, plainWarning, resultName, tooSmallAdvice, withPlainSizes } from "./secrets.js";
+import { baseUrl } from "./streams.js";
 import { bytes, number, plural } from "./format.js";
 
 /** Every eighth of the node's 50 built-in images is offered. */
@@ -23,7 +23,7 @@ const form = byId("embed-form");
 const outcome = new Outcome(byId("embed-outcome"), { form });
 const capacityOutcome = new Outcome(byId("capacity-text"));
 const typed = byId("embed-text");
-const secret = new DropZone(byId("embed-secret"));
+const secretZone = new DropZone(byId("embed-secret"));
 const cover = new DropZone(byId("embed-cover"));
 
 /** Promises of the capacity of the user's cover, by whether it was tested for a messenger. */
@@ -34,8 +34,7 @@ const defaultCapacities = new Map();
 // renewed when the form changes, and after a success.
 let embedId = newId();
 
-/** Returns the chosen file, or else the typed message as a file, or null. */
-const secretFile = () => secret.file ?? (typed.value ? new File([typed.value], "message.txt") : null);
+const secret = () => chosenSecret(secretZone.file, typed.value);
 const isEncrypted = () => form.elements.passphrase.value !== "";
 const isRobust = () => form.elements.robust.value === "true";
 
@@ -91,7 +90,7 @@ function risk({ invisible_bytes, safe_bytes, no_safe_size }) {
   return `Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : ", if you set a passphrase"}.`;
 }
 
-function describeCapacity(capacity) {
+async function describeCapacity(capacity) {
   // Only a secret with a passphrase gains from the method `adaptive`.
   const automatic = capacity.method === "adaptive" && !isEncrypted() ? "lsb" : capacity.method;
   const choice = chosenMethod();
@@ -99,22 +98,21 @@ function describeCapacity(capacity) {
   const robust = isRobust();
   const chosen = robust ? capacity.robust : capacity.methods.find((one) => one.method === method && one.bits === Number(choice.bits ?? 1));
   if (!chosen) return note("warn", `The method ${method} cannot use this cover.`);
-  const size = secretFile()?.size ?? 0;
   const holds = bytes(chosen.capacity_bytes);
-  if (!size) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
+  const present = secret();
+  if (!present) return h("p", {}, `The cover holds ${holds}. ${risk(chosen)}`);
+  const size = present.file.size <= chosen.capacity_bytes ? present.file.size : await neededBytes(present.file);
   if (size <= chosen.capacity_bytes) return h("p", {}, `The secret takes ${bytes(size)} of ${holds}. ${risk(chosen)}`);
-  if (!cover.file && !robust) return h("p", {}, `The secret has ${bytes(size)}, so the node will change each pixel more, or it will choose a larger default cover.`);
+  if (!cover.file && !robust) return h("p", {}, `The secret takes ${bytes(size)}, so the node will change each pixel more, or it will choose a larger default cover.`);
   const asPng = capacity.methods.find((one) => one.method === "lsb");
   const fallsBack = !robust && method === "jpeg" && !choice.method && !isEncrypted() && size <= asPng?.capacity_bytes;
-  if (fallsBack) return note("warn", `The secret has ${bytes(size)}, but as a JPEG this cover holds only ${holds}. So the result will probably be a PNG.`);
-  const fits = capacity.methods.filter((one) => one.capacity_bytes >= size);
-  const problem = { needed_bytes: size, available_bytes: chosen.capacity_bytes, fits };
-  const offer = !robust && pngThatFits(problem) ? " Press Embed to get that choice." : "";
-  return note("warn", `${tooSmallAdvice(problem, robust)}${offer} A text may still fit, because it is compressed.`);
+  if (fallsBack) return note("warn", `The secret takes ${bytes(size)}, but as a JPEG this cover holds only ${holds}. So the result will probably be a PNG.`);
+  const { advice, png } = await tooSmallAdvice(present, { ...chosen, methods: capacity.methods }, robust);
+  return note("warn", advice, png ? " Press Embed to get that choice." : "");
 }
 
 function showCapacity() {
-  capacityOutcome.run("use this cover", async ({ show }) => show(describeCapacity(await capacityOfCover())));
+  capacityOutcome.run("use this cover", async ({ show }) => show(await describeCapacity(await capacityOfCover())));
 }
 
 // ---- Built-in covers and the passphrase ----
@@ -142,53 +140,41 @@ function replacePassphrase() {
 
 // ---- Sending, and the result ----
 
-/** Sends an embed. If its node fails, tries each other one on the same machine. */
-async function send(body, signal) {
-  const failed = [];
-  let node = ownNode();
-  const post = () => requestJson("/api/v1/embed", { node, method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
-  const postAnew = (error) => {
+function send(body, signal) {
+  const post = () => requestJson("/api/v1/embed", { method: "POST", body, signal, headers: { "Idempotency-Key": embedId } });
+  return post().catch((error) => {
     // The node cannot repeat the image whose response was lost.
     if (error.code !== "idempotency_conflict") throw error;
     embedId = newId();
     return post();
-  };
-  for (;;) {
-    try {
-      return await post().catch(postAnew);
-    } catch (error) {
-      failed.push(node);
-      node = otherOwnNode(failed);
-      if (error.code !== "unreachable" || !node) throw error;
-    }
-  }
+  });
 }
 
 /** Returns the advice on a secret that does not fit, with a button if a PNG would hold it. */
-function tooSmall(problem) {
-  const advice = note("bad", h("strong", {}, "Could not embed the file. "), tooSmallAdvice(problem, isRobust()));
-  const png = pngThatFits(problem);
-  if (!png) return [advice];
+async function tooSmall({ available_bytes, fits }) {
+  const { robust, methods } = await capacityOfCover();
+  // For a messenger, the error has only a bound from the cover's size. A default cover grows.
+  const capacity = isRobust() ? robust : { capacity_bytes: available_bytes, methods: cover.file ? methods : fits };
+  const { advice, png } = await tooSmallAdvice(secret(), capacity, isRobust());
   const usePng = () => {
-    form.elements.method.value = png.bits === 1 ? png.method : `${png.method}:${png.bits}`;
-    form.querySelector("details").open = true;
-    form.elements.method.dispatchEvent(new Event("input", { bubbles: true }));
-    submit();
+    embedId = newId();
+    submit({ method: png.method, bits: png.bits });
   };
-  return [advice, h("button", { type: "button", id: "embed-use-png", class: "primary", click: usePng }, USE_PNG)];
+  return [note("bad", h("strong", {}, "Could not embed the file. "), advice), png && h("button", { type: "button", id: "embed-use-png", class: "primary", click: usePng }, USE_PNG)];
 }
 
-async function embed({ signal, progress, show }) {
+async function embed({ signal, progress, show }, method) {
   progress("Embedding the file…");
   const body = new FormData();
-  const fields = { file: secretFile(), cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", ...chosenMethod(), robust: form.elements.robust.value };
+  const fields = { file: secret().file, cover: cover.file, passphrase: form.elements.passphrase.value, metadata: form.elements.metadata.value, changes: "true", ...method, robust: form.elements.robust.value };
   for (const [name, value] of Object.entries(fields)) if (value) body.set(name, value);
   let response;
   try {
     response = await send(body, signal);
   } catch (error) {
     if (error.code !== "cover_too_small") throw withPlainSizes(error);
-    show(...tooSmall(error.details));
+    show(...(await tooSmall(error.details)));
+    capacityOutcome.clear();
     // On a phone, the advice is below the form.
     return outcome.element.lastChild.scrollIntoView({ block: "nearest" });
   }
@@ -201,7 +187,7 @@ async function embed({ signal, progress, show }) {
   show(
     resultHead("Embedded", downloadLink("embed-download", "Download the image", stego, name)),
     passphraseNote(fields.passphrase),
-    response.robust ? null : h("p", { id: "embed-advice", class: "note" }, SEND_AS_FILE),
+    response.robust ? null : h("p", { id: "embed-advice", class: "note" }, SEND_AS_ZIP),
     h("p", { class: "note if-reader unless-gone" }, "The receiver needs only a browser: ", reader, ", and send it along. For an iPhone, put it on a web server, and send the link."),
     ...warningNotes(response.warnings.map(plainWarning)),
     comparison,
@@ -249,26 +235,27 @@ async function compare(original, stego, { changes: found, cover_info }, signal) 
   return [before, changes];
 }
 
-function submit() {
+/** `method` has the `method` and the `bits` for this one embed. */
+function submit(method = chosenMethod()) {
   const problem = passphraseProblem(form.elements.passphrase.value);
-  if (!secretFile()) outcome.reject("Choose a file or type a message first.", form.elements.file);
+  if (!secret()) outcome.reject("Choose a file or type a message first.", form.elements.file);
   else if (isRobust() && !isEncrypted()) outcome.reject("A secret for a messenger needs a passphrase. Type one, or press Generate.", form.elements.passphrase);
   else if (problem) outcome.reject(problem, form.elements.passphrase);
-  else outcome.run("embed the file", embed);
+  else outcome.run("embed the file", (attempt) => embed(attempt, method));
 }
 
 export function startEmbed() {
   onSubmit(form, submit);
-  // The secret is either a file or a message.
+  guardUnsavedWork(typed, "embed-download", secret);
+  // Whoever types wants to hide the message.
   typed.addEventListener("input", () => {
-    if (secret.file) secret.set([]);
+    if (secretZone.file) secretZone.set([]);
   });
-  secret.input.addEventListener("input", () => {
-    if (secret.file) typed.value = "";
-  });
+  setText(byId("embed-only-file"), ONLY_FILE);
   cover.input.addEventListener("input", () => coverCapacities.clear());
   form.addEventListener("input", () => {
     embedId = newId();
+    byId("embed-only-file").hidden = !(secretZone.file && typed.value);
     showRobustness();
     showCapacity();
   });

@@ -1,6 +1,6 @@
 // Starts the dashboard: first the views, then the event streams, so that the views miss no event.
 
-import { startAccess } from "./access.js";
+import { setToken, startAccess } from "./access.js";
 import { startAvailability } from "./availability.js";
 import { startBackup } from "./backup.js";
 import { startCluster } from "./cluster.js";
@@ -15,6 +15,7 @@ import { startRecords } from "./records.js";
 import { startReplay } from "./replay.js";
 import { startRing } from "./ring.js";
 import { startRouter } from "./router.js";
+import { cleanStorage } from "./storage.js";
 import { startStreams } from "./streams.js";
 import { startTrace } from "./trace.js";
 import { startVerdict } from "./verdict.js";
@@ -59,23 +60,52 @@ function startControls() {
   }
 }
 
-startProjector();
-startControls();
-startAccess();
-startVerdict();
-startAvailability();
-startCluster();
-startRing();
-startFaults();
-startWrites();
-startReplay();
-startEmbed();
-startExtract();
-startMark();
-startTrace();
-startLoad();
-startRecords();
-startBackup();
-startBackupState();
-startRouter();
-startStreams();
+/**
+ * Forgets the token, and everything else that is private. A reload does that for all views at once,
+ * and also ends their requests.
+ */
+async function forget() {
+  document.documentElement.hidden = true;
+  setToken("");
+  // Firefox would restore their values.
+  for (const form of document.forms) form.reset();
+  // The reload fails if the node has stopped, so the next page may never do this.
+  await cleanStorage();
+  location.reload();
+}
+
+function startForgetting() {
+  // This listener precedes those of the views, which would ask about unsaved work.
+  addEventListener("beforeunload", (event) => document.documentElement.hidden && event.stopImmediatePropagation());
+  const otherTabs = new BroadcastChannel("stegcluster.forget");
+  otherTabs.addEventListener("message", forget);
+  byId("forget-token").addEventListener("click", () => {
+    otherTabs.postMessage(null);
+    forget();
+  });
+}
+
+// See `browser-check.js`.
+if (byId("too-old").hidden) {
+  startProjector();
+  startControls();
+  startAccess();
+  startForgetting();
+  startVerdict();
+  startAvailability();
+  startCluster();
+  startRing();
+  startFaults();
+  startWrites();
+  startReplay();
+  startEmbed();
+  startExtract();
+  startMark();
+  startTrace();
+  startLoad();
+  startRecords();
+  startBackup();
+  startBackupState();
+  startRouter();
+  startStreams();
+}

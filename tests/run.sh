@@ -75,8 +75,13 @@ end_to_end() {
   local binary=$target_dir/debug/stegcluster
   echo "end-to-end 1/3: check the responses against the OpenAPI description"
   ./tests/e2e/api/run.sh "$binary" "$tools_dir"
-  echo "end-to-end 2/3: the dashboard in a browser"
+  echo "end-to-end 2/3: the dashboard in Chromium, and the reader in WebKit"
   ./tests/e2e/browser/run.sh "$binary"
+  if make --no-print-directory reader; then
+    ./tests/e2e/browser/run.sh "$binary" "$target_dir/stegcluster-reader.html" quick
+  else
+    (. tests/skip.sh && skip e2e/browser/reader 'The reader cannot be built; the lines above say why.')
+  fi
   echo "end-to-end 3/3: clients without retries"
   ./tests/e2e/outside/run.sh "$binary"
 }

@@ -5,7 +5,7 @@
 #   static      builds the static binary with the reader
 #   guide       runs the README, the help's examples and the guide's four tests with that binary
 #   upgrade     upgrades a running cluster from the previous release under load, and goes back
-#   reader      compares the reader with `extract`, in Chromium and in Firefox
+#   reader      compares the reader with `extract`, in Chromium, Firefox and WebKit
 #   pictures    makes the pictures in docs/ again
 #   package     builds the files for download
 #   deb         installs, crashes, upgrades and purges the Debian package under systemd

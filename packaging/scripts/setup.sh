@@ -15,8 +15,8 @@
 # `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Needs apt.
-# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script
-# still succeeds, because the tests are then skipped.
+# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests, and with apt, WebKit and
+# Xvfb for the reader's. If that fails, the script still succeeds, and the tests are skipped.
 # `firefox`: also Firefox, for the reader's tests.
 # `cargo-deny`, `cargo-nextest`, `cargo-fuzz`, `cargo-deb`, `cargo-cyclonedx`: also that tool.
 #
@@ -126,7 +126,10 @@ have_kubernetes() (
   done
 )
 
-have_browser() { have node && have npm && have_nginx && have_chromium; }
+# Only apt has a known package for it.
+lacks_webkit() { have apt-get && ! { have WebKitWebDriver && have Xvfb; }; }
+
+have_browser() { have node && have npm && have_nginx && have_chromium && ! lacks_webkit; }
 
 rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$project/Cargo.toml")
 
@@ -261,6 +264,7 @@ install_browser() {
   have npm || wanted="$wanted npm"
   have_nginx || wanted="$wanted nginx"
   have_chromium || wanted="$wanted chromium"
+  ! lacks_webkit || wanted="$wanted webkit2gtk-driver xvfb"
   # shellcheck disable=SC2086 # a list of words, here and below
   find_manager $wanted
   root=""
@@ -339,8 +343,8 @@ if [ -n "$missing" ]; then
 fi
 
 if wants browser && ! have_browser; then
-  log "the dashboard's tests need Chromium, Node, npm and nginx"
-  (install_browser) || log "no browser; the dashboard's tests will be skipped"
+  log "the browser tests need Chromium, WebKit, Node, npm and nginx"
+  (install_browser) || log "no browser; the browser tests will be skipped"
 fi
 
 if wants alerts && ! have promtool; then

@@ -97,6 +97,11 @@ impl ImageMetadata {
                 kept.fields.report(Loss::ColourProfile);
             }
         }
+        if let Some(profile) = kept.fields.take_substitute_profile(output, policy)
+            && !kept.has_profile()
+        {
+            kept.colour.push(Chunk::profile(&profile));
+        }
         let losses = std::mem::take(&mut kept.fields.losses);
         (kept, losses)
     }

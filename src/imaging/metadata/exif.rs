@@ -282,8 +282,13 @@ pub(super) fn write(fields: &Fields, target: Target) -> Option<Vec<u8>> {
         Target::WebP => false,
     };
     let resolution = fields.resolution.unwrap_or(DEFAULT_RESOLUTION);
-    if tags.is_empty() && (has_resolution || resolution == DEFAULT_RESOLUTION) {
-        return None;
+    if has_resolution || resolution == DEFAULT_RESOLUTION {
+        match tags[..] {
+            [] => return None,
+            // Programs that remove all other metadata write this tag alone.
+            [(Tag::Orientation, _)] => return Some(encode(tags, false)),
+            _ => {}
+        }
     }
     // The standard requires the remaining tags.
     let colour_space = if fields.colour_space == ColourSpace::Srgb { 1 } else { 0xffff };
@@ -303,15 +308,20 @@ pub(super) fn write(fields: &Fields, target: Target) -> Option<Vec<u8>> {
             (Tag::PixelYDimension, Value::Short(vec![height])),
         ]);
     }
+    Some(encode(tags, fields.entered.is_little_endian))
+}
+
+/// Returns a TIFF structure with the first value of each tag.
+fn encode(tags: Vec<(Tag, Value)>, is_little_endian: bool) -> Vec<u8> {
     let tags = tags.into_iter().unique_by(|(tag, _)| *tag);
     let tags = tags.map(|(tag, value)| Field { tag, ifd_num: In::PRIMARY, value });
     let tags: Vec<Field> = tags.collect();
     let mut writer = Writer::new();
     tags.iter().for_each(|field| writer.push_field(field));
     let mut block = Cursor::new(Vec::new());
-    let written = writer.write(&mut block, fields.entered.is_little_endian);
+    let written = writer.write(&mut block, is_little_endian);
     written.expect("there are tags, and their types are known");
-    Some(block.into_inner())
+    block.into_inner()
 }
 
 /// Many cameras write blank texts, which must not hide those of the XMP.

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use moxcms::ColorProfile;
+
 use super::entered::{Entered, TEXTS_BYTES_MAX};
 use super::geotag::has_geotag;
+use super::icc;
 use super::policy::{MetadataPolicy, OutputKind};
 use crate::loss::Loss;
 
@@ -158,6 +161,20 @@ impl Fields {
             }
         }
         kept
+    }
+
+    /// Returns an ICC profile in place of the Exif tags for Adobe RGB, if `output` must look as if
+    /// it was saved without metadata.
+    pub fn take_substitute_profile(
+        &mut self,
+        output: OutputKind,
+        policy: MetadataPolicy,
+    ) -> Option<Vec<u8>> {
+        if !policy.hides_sender(output) || self.colour_space != ColourSpace::AdobeRgb {
+            return None;
+        }
+        self.colour_space = ColourSpace::Undeclared;
+        icc::anonymous(&ColorProfile::new_adobe_rgb().encode().ok()?)
     }
 
     fn remove_position(&mut self) {

@@ -9,6 +9,7 @@ use super::fields::Fields;
 use super::policy::{MetadataPolicy, OutputKind};
 use super::tone_curve::ToneCurves;
 use super::{icc, iptc, xmp};
+use crate::jpeg::coefficient_bytes;
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment, next_segment,
     write_segment,
@@ -29,6 +30,8 @@ const PROFILE_PART_BYTES_MAX: usize = 65_519;
 
 /// The version, unit, horizontal density and vertical density of a JFIF segment.
 type Jfif = [u8; 7];
+/// What libjpeg writes: version 1.01, and square pixels of no particular size.
+const PLAIN_JFIF: Jfif = [1, 1, 0, 0, 1, 0, 1];
 
 /// Returns the JPEG with only the segments needed for decoding and the fields that `policy`
 /// allows in `output`, and the losses to report. Entropy-coded data and orientation are unchanged.
@@ -49,7 +52,16 @@ pub fn filter_jpeg(
     }
     let orientation = jpeg_orientation(file);
     let anonymous = profile.filter(|_| policy.hides_sender(output)).and_then(icc::anonymous);
-    let copy = rebuild(file, raw.jfif, orientation, anonymous.as_deref().or(profile), &fields);
+    let substitute = fields.take_substitute_profile(output, policy);
+    let profile = anonymous.as_deref().or(profile).or(substitute.as_deref());
+    // Hardly any program writes a JPEG without this segment. It declares luma and chroma.
+    let needs_jfif = output == OutputKind::StegoImage && coefficient_bytes(file).is_some();
+    let jfif = if needs_jfif {
+        Some(with_resolution(raw.jfif.unwrap_or(PLAIN_JFIF), &fields))
+    } else {
+        raw.jfif
+    };
+    let copy = rebuild(file, jfif, orientation, profile, &fields);
     (copy, [container_losses(file), fields.losses].concat())
 }
 
@@ -79,15 +91,18 @@ fn exif_block(content: &[u8]) -> Option<&[u8]> {
 pub(super) fn with_metadata(file: &[u8], mut profile: Option<&[u8]>, fields: &Fields) -> Vec<u8> {
     let is_grey = matches!(frame_header(file), Some([_, _, _, _, _, 1, ..]));
     profile.take_if(|profile| !icc::matches_colour_space(profile, is_grey));
-    let mut jfif = RawMetadata::new(file).jfif;
-    if let Some(jfif) = &mut jfif
-        && let Some(resolution) = fields.resolution
-    {
+    let jfif = RawMetadata::new(file).jfif.map(|jfif| with_resolution(jfif, fields));
+    rebuild(file, jfif, Orientation::NoTransforms, profile, fields)
+}
+
+/// Returns `jfif` with the resolution of `fields`, if they have one.
+fn with_resolution(mut jfif: Jfif, fields: &Fields) -> Jfif {
+    if let Some(resolution) = fields.resolution {
         let [[x0, x1], [y0, y1]] =
             resolution.map(|pixels| u16::try_from(pixels).unwrap_or(u16::MAX).to_be_bytes());
         jfif[2..].copy_from_slice(&[1, x0, x1, y0, y1]);
     }
-    rebuild(file, jfif, Orientation::NoTransforms, profile, fields)
+    jfif
 }
 
 /// Returns the image of `file` behind a new header.

@@ -908,3 +908,26 @@ fn corrupt_metadata_never_fails_the_image() {
         }
     }
 }
+
+#[test]
+fn stego_jpeg_has_jfif_and_no_exif_but_an_orientation() {
+    let stego = |header: &[u8]| {
+        let file = plain();
+        super::filter_jpeg(&[&file[..2], header, &file[20..]].concat(), StegoImage, Drop).0
+    };
+    let jfif = |density: &[u8]| segment(0xe0, &[b"JFIF\0\x01\x01", density, &[0, 0]]);
+    let expected = |header: &[Vec<u8>]| [&plain()[..2], &header.concat(), &plain()[20..]].concat();
+    let square = jfif(&[0, 0, 1, 0, 1]);
+    assert_eq!(stego(&[]), expected(std::slice::from_ref(&square)));
+    let turned = exif(&tiff(&[(0x0112, 3, &[0, 6])], None));
+    assert_eq!(stego(&exif(&camera())), expected(&[square, turned]));
+    let dense = [0, 0, 1, 44, 0, 0, 0, 1];
+    let printed = exif(&tiff(&[(0x011a, 5, &dense), (0x011b, 5, &dense)], None));
+    assert_eq!(stego(&printed), expected(&[jfif(&[1, 1, 44, 1, 44])]));
+
+    let mut adobe_rgb = Fields::default();
+    adobe_rgb.colour_space = ColourSpace::AdobeRgb;
+    let result = stego(&exif(&exif::write(&adobe_rgb, exif::Target::Png).unwrap()));
+    assert!(!has(&result, "Exif"));
+    assert!(ImageFile::open(&result).unwrap().metadata().take_rgb_space().is_some());
+}

@@ -187,6 +187,7 @@ fn failure(error: StegoError, image: &[u8]) -> Failure {
         | StegoError::RobustTooWeak { .. }
         | StegoError::SecretTooLarge { .. } => named("doesNotFit"),
         StegoError::GuessablePassphrase => named("guessable"),
+        StegoError::CoverHasRobustSecret => named("hasSecret"),
         StegoError::NoPayload => named("notFound"),
         StegoError::Image(ImageError::NotAnImage { .. }) if image.starts_with(b"\x89PNG") => {
             named("corrupt")

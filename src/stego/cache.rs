@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
 use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_imaging::hidden::clear_hidden_colours;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::metadata::{ImageMetadata, MetadataPolicy};
 use stegcluster_imaging::png::{self, DeflatedTail, Filter};
@@ -42,12 +43,13 @@ pub(crate) struct PixelCover {
 }
 
 impl PixelCover {
-    /// Decodes a cover and applies its EXIF orientation.
+    /// Decodes a cover, applies its EXIF orientation, and clears the colours under transparency.
     pub fn open(mut source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let metadata = source.metadata();
         let losses = source.conversion_losses();
         let is_lossy = source.is_lossy();
-        let image = source.decode_upright()?;
+        let mut image = source.decode_upright()?;
+        clear_hidden_colours(&mut image);
         let pdq = pdq::hash_image(&image).hash();
         Ok(Self::new(image, pdq, losses, is_lossy, sha256, metadata))
     }

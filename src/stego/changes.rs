@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use stegcluster_imaging::decode::{Image, ImageFile, Shape, is_jpeg};
+use stegcluster_imaging::hidden::clear_hidden_colours;
 use stegcluster_imaging::luma::to_opaque_8_bit;
 use stegcluster_imaging::{ImageError, png};
 
@@ -43,7 +44,8 @@ pub fn changes(
     cover: ImageFile<'_>,
     stego: ImageFile<'_>,
 ) -> Result<Option<ChangeMap>, ImageError> {
-    let cover = cover.decode_upright()?;
+    let mut cover = cover.decode_upright()?;
+    clear_hidden_colours(&mut cover);
     let cover = in_format_of(stego.bytes(), &cover);
     let stego = stego.decode_upright()?;
     let cover = with_channels_of(&cover, &stego);

@@ -74,6 +74,13 @@ pub enum StegoError {
          passphrase"
     )]
     GuessablePassphrase,
+    /// The cover has a robust secret that the new passphrase opens. A messenger could destroy the
+    /// new secret, and leave that one.
+    #[error(
+        "this photo already hides a message with this passphrase, and the receiver could get that \
+         one instead of yours; use another photo"
+    )]
+    CoverHasRobustSecret,
     /// A robust embed has parameters that only the other methods take.
     #[error(
         "a robust secret has its own method, and gives a JPEG; omit the method and the bits, and request no PNG"

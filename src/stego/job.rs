@@ -115,7 +115,7 @@ impl Codec {
             EmbedKind::Robust => embed_robust(params)?,
             EmbedKind::Ordinary => self
                 .embed_by(job.method, params, Some(&embed::padding(params.seed)))?
-                .with_location_warnings(params.metadata),
+                .with_request_warnings(params),
         };
         let secret_bytes = params.secret.len() as u64;
         let sha256 = Digest::sha256(&stego.file);

@@ -93,7 +93,7 @@ use self::capacity::EmbedPlan;
 use self::embed::Padding;
 use self::error::Result;
 use self::method::jpeg::JpegCover;
-use self::method::lsb;
+use self::method::{lsb, robust};
 use self::precover::{JpegSource, Precover};
 use self::warning::warnings;
 
@@ -160,9 +160,13 @@ pub struct StegoImage {
 }
 
 impl StegoImage {
-    /// Adds a warning if the file has a GPS position, or has free text although its location was
-    /// removed.
-    fn with_location_warnings(mut self, policy: MetadataPolicy) -> Self {
+    /// Adds a warning if the passphrase is weak, if the file has a GPS position, or if it has free
+    /// text although its location was removed.
+    fn with_request_warnings(mut self, params: &EmbedParams<'_>) -> Self {
+        if params.passphrase.is_some_and(Passphrase::is_guessable) {
+            self.warnings.push(EmbedWarning::GuessablePassphrase);
+        }
+        let policy = params.metadata;
         if policy == MetadataPolicy::Keep && has_position(&self.file) {
             self.warnings.push(EmbedWarning::Position);
         }
@@ -199,14 +203,15 @@ impl Codec {
     ///
     /// # Errors
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
-    /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
+    /// conflict. Also if the passphrase opens a robust secret in the cover. Except for `jpeg`, the
+    /// capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
         let cover = match self.probe_cached(&params.cover) {
             Some(cover) => cover,
             None => params.cover.open()?.info(),
         };
         let method = Self::plan(params, EmbedKind::Ordinary, &cover)?.method;
-        Ok(self.embed_by(method, params, None)?.with_location_warnings(params.metadata))
+        Ok(self.embed_by(method, params, None)?.with_request_warnings(params))
     }
 
     fn embed_by(
@@ -242,6 +247,7 @@ impl Codec {
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
+        robust::check_cover(params, &cover.shape, || cover.luma_image())?;
         let ((pdq, safe_size), stego) =
             parallel::join(|| (cover.pdq(), cover.safe_size()), || cover.embed(params));
         let stego = stego?;

@@ -3,10 +3,14 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
+use stegcluster_imaging::luma::luma;
+use stegcluster_types::Background;
+
 use super::cache::PixelCover;
 use super::capacity::{Capacity, EmbedPlan};
 use super::error::Result;
 use super::method::adaptive::SearchEffort;
+use super::method::robust;
 use super::payload::compress;
 use super::payload::envelope::{self, PayloadDescriptor};
 use super::payload::header::HEADER_CARRIERS;
@@ -36,6 +40,8 @@ impl Codec {
             let source = source.map_or_else(|| params.cover.open(), Ok)?;
             PixelCover::open(source, params.cover.sha256)
         })?;
+        let background = shape.alpha.then_some(Background::White);
+        robust::check_cover(params, &shape, || Ok(luma(&cover.image, background)))?;
         let keeps_structure = params.keeps_structure();
         let grey_capacity = Capacity::from_pixels(shape.pixels(), 1, plan);
         let may_be_grey = keeps_structure && grey_capacity.holds(packed.bytes.len() as u64);

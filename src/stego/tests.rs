@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use stegcluster_fixtures::images::noise;
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::decode::{Image, ImageFile, RowReader};
+use stegcluster_imaging::hidden::{SHOWN_ALPHA_MIN, clear_hidden_colours};
 use stegcluster_imaging::{ImageError, png};
 
 use super::method::lsb::{BitsPerSample, PixelLayout};
@@ -52,11 +53,14 @@ fn shortfall(outcome: Result<StegoPng, StegoError>) -> (u64, u64) {
     }
 }
 
-/// Returns an image of random samples.
+/// Returns an image of random samples, without any under its transparency.
 fn image(width: u32, height: u32, colours: u8, alpha: bool, sample_bytes: u8) -> Image {
     let shape = Shape { width, height, colours, alpha, sample_bytes };
     let count = width as usize * height as usize * shape.pixel_bytes();
-    Image { shape, raster: noise(u64::from(width) << 32 | u64::from(height), count) }
+    let mut image =
+        Image { shape, raster: noise(u64::from(width) << 32 | u64::from(height), count) };
+    clear_hidden_colours(&mut image);
+    image
 }
 
 fn decode(file: &[u8]) -> Image {
@@ -527,8 +531,9 @@ fn every_kind_of_png_keeps_its_colours() {
         let stego = embed(&params(&cover, b"secret", 1)).unwrap();
         assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()), "{color:?} {depth:?}");
         let shape = Shape { width: 37, height: 23, colours, alpha, sample_bytes };
-        let before = decode(&cover);
+        let mut before = decode(&cover);
         assert_eq!(before.shape, shape, "{color:?} {depth:?}");
+        clear_hidden_colours(&mut before);
         assert_only_low_bits_changed(&before, &decode(&stego.png), 1);
         // The `image` crate sees the same image in both files, except for the lowest bits.
         let (theirs, ours) = (
@@ -536,8 +541,11 @@ fn every_kind_of_png_keeps_its_colours() {
             image::load_from_memory(&stego.png).unwrap().into_rgba16(),
         );
         let step = if sample_bytes == 2 { 1 } else { 257 };
-        for (a, b) in theirs.iter().zip(ours.iter()) {
-            assert!(a.abs_diff(*b) <= step, "{color:?} {depth:?}: {a} {b}");
+        for (theirs, ours) in theirs.pixels().zip(ours.pixels()) {
+            let is_hidden = theirs[3] >> 8 < u16::from(SHOWN_ALPHA_MIN);
+            for (a, b) in theirs.0.iter().zip(ours.0).skip(if is_hidden { 3 } else { 0 }) {
+                assert!(a.abs_diff(b) <= step, "{color:?} {depth:?}: {a} {b}");
+            }
         }
     }
 }
@@ -1248,7 +1256,7 @@ mod jpeg {
     fn output_format_defaults_to_the_cover_format() {
         use OutputFormat::{Auto, Jpeg, Png};
         let (photo, codec) = (photo(256), codec());
-        let passphrase = Passphrase::new("open".into()).unwrap();
+        let passphrase = Passphrase::new("ladder violet oyster mango".into()).unwrap();
         for (method, bits, format, encrypted, expected) in [
             (None, None, Auto, false, Ok(Method::Jpeg)),
             (None, Some(1), Auto, true, Ok(Method::Jpeg)),
@@ -1312,7 +1320,7 @@ mod jpeg {
         ));
         assert_eq!(codec.extract(&stego.file, None).unwrap().bytes, secret);
 
-        let passphrase = Passphrase::new("open".into()).unwrap();
+        let passphrase = Passphrase::new("ladder violet oyster mango".into()).unwrap();
         let request = EmbedParams { passphrase: Some(&passphrase), ..params(&photo, &secret) };
         let error = codec.embed(&request).unwrap_err();
         let StegoError::CoverTooSmall { method, available_bytes, ref fits, larger, .. } = error
@@ -1339,7 +1347,7 @@ mod jpeg {
     #[test]
     fn pixels_that_were_a_jpeg_are_recognised() {
         let photo = photo(256);
-        let passphrase = Passphrase::new("open".into()).unwrap();
+        let passphrase = Passphrase::new("ladder violet oyster mango".into()).unwrap();
         let decoded = png::encode(&ImageFile::open(&photo).unwrap().decode().unwrap());
         for (cover, was_jpeg) in [(&decoded[..], true), (default_cover(), false)] {
             let request = EmbedParams { passphrase: Some(&passphrase), ..params(cover, b"secret") };

@@ -23,6 +23,12 @@ pub enum EmbedWarning {
     /// Somebody may read, detect or lose a secret.
     #[error("{0}")]
     Risk(Risk),
+    /// An attacker who has the image can find the passphrase.
+    #[error(
+        "this passphrase is easy to guess, so whoever has the image may read the secret; use five \
+         random words, or a generated passphrase"
+    )]
+    GuessablePassphrase,
     /// A robust secret needs a change that may show in flat areas.
     #[error(
         "sky, skin and other flat areas may look mottled; look at the result, and use a \
@@ -46,6 +52,7 @@ impl From<&EmbedWarning> for Warning {
             EmbedWarning::Loss(loss) => return loss.into(),
             EmbedWarning::Position => ("location_kept", Some(Remedy::RemoveLocation)),
             EmbedWarning::FreeText => ("text_kept", Some(Remedy::RemoveMetadata)),
+            EmbedWarning::GuessablePassphrase => ("weak_passphrase", None),
             EmbedWarning::Visible => ("visible", None),
             EmbedWarning::JpegTooSmall { .. } | EmbedWarning::JpegUnsuitable { .. } => {
                 ("became_png", None)

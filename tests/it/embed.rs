@@ -113,7 +113,7 @@ fn a_gps_position_is_either_removed_or_named() {
         let file = std::fs::read(dir.path(out)).unwrap();
         assert_eq!(file.windows(LATITUDE.len()).any(|it| it == LATITUDE), is_kept, "{flags} {out}");
         assert_eq!(said.contains("--metadata no-location removes it"), is_kept, "{flags}: {said}");
-        assert_eq!(said.contains("as a file"), !flags.contains("--robust"), "{flags}: {said}");
+        assert_eq!(said.contains("ZIP file"), !flags.contains("--robust"), "{flags}: {said}");
     }
 }
 
@@ -136,8 +136,8 @@ fn embed_asks_no_node_and_gives_a_new_image_each_time() {
 fn only_a_result_says_how_to_send_it() {
     let dir = Workspace::new();
     let said = stderr(&dir.run("$EMBED_PLAIN note.txt --out b.png"));
-    assert!(said.contains("Send the image as a file") && said.contains("`stegcluster reader`"));
-    assert!(!stderr(&dir.run("$EMBED_PLAIN missing --out a.png")).contains("as a file"));
+    assert!(said.contains("Send the image in a ZIP file") && said.contains("`stegcluster reader`"));
+    assert!(!stderr(&dir.run("$EMBED_PLAIN missing --out a.png")).contains("ZIP file"));
 }
 
 #[test]

@@ -30,8 +30,8 @@ const NEEDS_PASSPHRASE: &str = "there is no terminal to ask for a passphrase; gi
     --passphrase-file FILE, or add --no-passphrase if anybody may extract the secret";
 const ROBUST_NEEDS_PASSPHRASE: &str = "--robust needs a passphrase, and there is no terminal to \
     ask for one; give one with --passphrase-file FILE";
-const SEND_AS_FILE: &str =
-    "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
+const SEND_IN_ZIP: &str =
+    "Send the image in a ZIP file. A messenger recompresses images, which destroys the secret.";
 const GET_READER: &str =
     "The receiver needs only a browser, and the page that `stegcluster reader` writes.";
 
@@ -218,7 +218,7 @@ fn print_result(args: &EmbedArgs, summary: &EmbedSummary) -> Result<()> {
     });
     summary.warnings.iter().for_each(|warning| output::warn(&args.out, &warning_text(warning)));
     if !args.robust {
-        output::eprint(SEND_AS_FILE);
+        output::eprint(SEND_IN_ZIP);
     }
     output::eprint(GET_READER);
     Ok(())

@@ -42,6 +42,7 @@ const EMBED_FAILURES = {
   corrupt: "This photo is incomplete or damaged. Choose another one.",
   tooLarge: "This photo is too large. Choose a smaller one.",
   guessable: "This passphrase is too easy to guess for an image that goes through a messenger. Press Generate, or type five random words.",
+  hasSecret: "This photo already hides a message with this passphrase, and the receiver could get that one instead of yours. Choose another photo.",
   keyLength: "The passphrase is too long. Press Generate.",
 };
 

@@ -308,6 +308,7 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
         | StegoError::FormatMismatch { .. }
         | StegoError::RobustNeedsPassphrase
         | StegoError::GuessablePassphrase
+        | StegoError::CoverHasRobustSecret
         | StegoError::RobustConflict
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }

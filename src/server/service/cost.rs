@@ -82,7 +82,13 @@ pub fn embed(cover: &ImageInfo, method: Method, secret_bytes: u64, is_encrypted:
         Method::Jpeg if has_coefficients(cover) => bytes_per_pixel::EMBED_COEFFICIENTS,
         _ => bytes_per_pixel::EMBED,
     };
-    with_image(cover, per_pixel) + secret_bytes + if is_encrypted { KEY_BYTES } else { 0 }
+    let embedding = with_image(cover, per_pixel);
+    if !is_encrypted {
+        return embedding + secret_bytes;
+    }
+    // The cover is first searched for a robust secret.
+    let searching = with_image(cover, bytes_per_pixel::SEARCH) + ROBUST_SEARCH_BYTES;
+    searching.max(embedding + KEY_BYTES) + secret_bytes
 }
 
 /// Estimates a robust embed, or the test of a cover for one.

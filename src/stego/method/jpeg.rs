@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use sha2::{Digest, Sha256};
 use stegcluster_imaging::cache::Cacheable;
-use stegcluster_imaging::decode::{ImageFile, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::jpeg::{Jpeg, JpegError};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{limits, parallel};
@@ -127,9 +127,14 @@ impl JpegCover {
         })
     }
 
+    /// Decodes the luma.
+    pub fn luma_image(&self) -> Result<Image> {
+        self.jpeg.luma_image().map_err(from_jpeg_error)
+    }
+
     /// Returns the perceptual hash, or `None` if the cover is too flat or has no luma component.
     pub fn pdq(&self) -> Option<PdqHash> {
-        *self.pdq.get_or_init(|| hash_image(&self.jpeg.luma_image().ok()?).hash())
+        *self.pdq.get_or_init(|| hash_image(&self.luma_image().ok()?).hash())
     }
 
     /// Embeds a secret in a copy of the cover.

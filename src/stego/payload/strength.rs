@@ -5,7 +5,7 @@ use itertools::Itertools as _;
 use super::keys::Passphrase;
 use crate::error::{Result, StegoError};
 
-/// A robust secret's passphrase must withstand this many guesses. Twelve random characters do, and
+/// A passphrase should withstand this many guesses. Twelve random characters do, and
 /// so do most phrases of three uncommon words.
 const GUESSES_MIN: u64 = 1_000_000_000_000;
 /// zxcvbn tries every way of reading symbols as letters. These rare ones would multiply its time.
@@ -43,18 +43,19 @@ impl Passphrase {
         Self::new(text).expect("the text is neither empty nor long")
     }
 
-    /// Checks that this passphrase is strong enough for a robust secret. The estimate is that of
-    /// zxcvbn (Wheeler 2016), which knows common passwords, English words, dates and keyboard
-    /// patterns.
+    /// Checks that this passphrase is strong enough for a robust secret.
     pub fn check_for_robust(&self) -> Result<()> {
+        if self.is_guessable() { Err(StegoError::GuessablePassphrase) } else { Ok(()) }
+    }
+
+    /// Returns true if an attacker can find this passphrase. The estimate is that of zxcvbn (Wheeler
+    /// 2016), which knows common passwords, English words, dates and keyboard patterns.
+    pub(crate) fn is_guessable(&self) -> bool {
         // The time of the estimate grows with the square of the length, so it sees only an excerpt.
         let guesses = zxcvbn::zxcvbn(&self.excerpt.replace(COSTLY_SYMBOLS, "~"), &[]).guesses();
         let rare_count = self.excerpt.chars().filter(is_rare).unique().count();
         let factor = LARGE_SCRIPT_FACTOR.saturating_pow(rare_count as u32);
-        if guesses.saturating_mul(factor) < GUESSES_MIN {
-            return Err(StegoError::GuessablePassphrase);
-        }
-        Ok(())
+        guesses.saturating_mul(factor) < GUESSES_MIN
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
 use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, ImageInfo, is_jpeg};
+use stegcluster_imaging::hidden::clear_hidden_colours;
 use stegcluster_imaging::jpeg::compress;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::LossyFormat;
@@ -100,7 +101,8 @@ impl Conversion {
         let is_lossy = source.is_lossy();
         let metadata = source.metadata();
         let mut losses = source.conversion_losses();
-        let image = source.decode_upright()?;
+        let mut image = source.decode_upright()?;
+        clear_hidden_colours(&mut image);
         losses.extend(contrasting_background(&image).map(|_| Loss::Transparency));
         // The 10 bits of a phone's HEIC are not worth a warning: its compression lost more.
         let loses_depth = image.shape.sample_bytes > 1 && !is_lossy;

@@ -38,7 +38,7 @@ pub enum NoSafeSize {
          70 % first"
     )]
     DecodedJpeg,
-    /// The cover has another lossy format, whose decoder gives only some of the possible pixels.
+    /// The cover has or had another lossy format, whose decoder gives only some of all colours.
     #[error("a PNG made from a lossy image reveals that it was changed; request a JPEG")]
     DecodedLossy,
     /// The quantisation steps are those of a JPEG of quality 99 or 100.

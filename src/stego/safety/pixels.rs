@@ -30,6 +30,11 @@ const FREQUENT_COUNT_MIN: usize = 16;
 const NEW_COLOUR_SHARE_MAX: f64 = 0.85;
 /// The highest [`new_value_share`] of one channel's levels. It is 0 unless levels are unused.
 const NEW_LEVEL_SHARE_MAX: f64 = 0.05;
+/// The lowest [`has_gaps_between_hues`] ratio of a photo. 84 lossless photos had at least 0.5, and
+/// 70 PNGs from WebP, HEIC, AVIF and JPEG at most 0.3.
+const HUE_STEP_RATIO_MIN: f64 = 0.4;
+/// With fewer pairs of colours that differ only in brightness, that ratio is mostly chance.
+const BRIGHTNESS_STEPS_MIN: usize = 30;
 /// The largest share of rows that end a run of equal rows, unless pixels were repeated to enlarge
 /// the image.
 const REPEATED_ROW_SHARE_MAX: f64 = 0.15;
@@ -128,7 +133,25 @@ fn check_colours(colours: &[Colour], shape: &Shape) -> Result<(), NoSafeSize> {
     if has_palette || (0..channels).any(has_unused_levels) {
         return Err(NoSafeSize::Palette);
     }
+    if channels == 3 && has_gaps_between_hues(&counts) {
+        return Err(NoSafeSize::DecodedLossy);
+    }
     Ok(())
+}
+
+/// Returns true if a change of one channel by 1 leads to another colour of `histogram` much less
+/// often than a change of all three does. A decoder's conversion from 8-bit YCbCr gives at most a
+/// quarter of all colours, whatever its matrix and its rounding, and leaves such gaps.
+fn has_gaps_between_hues(histogram: &[(Colour, usize)]) -> bool {
+    let pairs = |step: Colour| {
+        let next = |colour: Colour| std::array::from_fn(|i| colour[i].wrapping_add(step[i]));
+        let occurs = |colour| histogram.binary_search_by_key(&colour, |&(it, _)| it).is_ok();
+        histogram.iter().filter(|&&(colour, _)| occurs(next(colour))).count()
+    };
+    let brightness_steps = pairs([1, 1, 1]);
+    let hue_steps: usize = [[1, 0, 0], [0, 1, 0], [0, 0, 1]].map(pairs).iter().sum();
+    brightness_steps >= BRIGHTNESS_STEPS_MIN
+        && hue_steps as f64 / 3.0 < HUE_STEP_RATIO_MIN * brightness_steps as f64
 }
 
 /// Returns the distinct `colours` in ascending order, each with its count.

@@ -7,6 +7,8 @@ use image::{DynamicImage, ImageEncoder as _, Rgb, RgbImage};
 use stegcluster_fixtures::images::{PHOTO, noise};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::jpeg::Jpeg;
+use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
+use stegcluster_imaging::metadata::ImageMetadata;
 
 use super::*;
 use crate::{Codec, CoverCache, CoverFile, EmbedParams, EmbedWarning, MetadataPolicy};
@@ -144,6 +146,12 @@ fn capacity_and_embed_name_the_same_reason_for_no_safe_size() {
     let mut sepia = grey_photo();
     sepia.pixels_mut().for_each(|pixel| pixel[2] = pixel[2].saturating_sub(20));
     let decoded = image::load_from_memory(&jpeg(&photo(), 90)).unwrap();
+    let webp = LossyEncoder { format: LossyFormat::WebP, quality: 80 };
+    let pixels = ImageFile::open(&png(photo())).unwrap().decode().unwrap();
+    let webp = webp.encode(&pixels, &ImageMetadata::default()).unwrap();
+    let as_png = |file: &[u8]| {
+        stegcluster_imaging::png::encode(&ImageFile::open(file).unwrap().decode().unwrap()).into()
+    };
     let mut with_profile = Vec::new();
     let mut encoder = PngEncoder::new(&mut with_profile);
     encoder.set_icc_profile(vec![0; 128]).unwrap();
@@ -164,6 +172,8 @@ fn capacity_and_embed_name_the_same_reason_for_no_safe_size() {
         (png(DynamicImage::from(photo()).into_rgb16()), Palette),
         (with_profile, GreyAsColour),
         (png(decoded.crop_imm(3, 2, 300, 300)), DecodedJpeg),
+        (as_png(&webp), DecodedLossy),
+        (as_png(&jpeg(&photo(), 100)), DecodedLossy),
     ];
     for (index, (cover, cause)) in cases.iter().enumerate() {
         assert_eq!(default_row(cover).no_safe_size, Some(cause.to_string()), "cover {index}");
@@ -293,6 +303,42 @@ fn overwriting_a_secret_gets_a_warning() {
             assert!(!risks(&first).contains(&Risk::OverwrittenSecret));
             let second = codec().embed(&params(&first.file, b"new", new)).unwrap();
             assert!(risks(&second).contains(&Risk::OverwrittenSecret), "{}", first.method);
+        }
+    }
+}
+
+#[test]
+fn colours_under_transparency_do_not_reach_the_stego_image() {
+    let erased = |under: RgbImage, alpha: u8| {
+        let mut image = DynamicImage::from(photo()).into_rgba8();
+        for (x, y, &Rgb([red, green, blue])) in under.enumerate_pixels() {
+            image.put_pixel(x, y, image::Rgba([red, green, blue, alpha]));
+        }
+        png(image)
+    };
+    let face = imageops::crop_imm(&photo(), 100, 100, 200, 200).to_image();
+    let passphrase = passphrase();
+    for (method, alpha) in [(Method::Lsb, 0), (Method::Adaptive, 0), (Method::Jpeg, 10)] {
+        // The two parts have the same mean colour.
+        let [first, second] = [face.clone(), imageops::rotate180(&face)].map(|under| {
+            let cover = erased(under, alpha);
+            let request = params(&cover, b"secret", Some(&passphrase));
+            codec().embed(&EmbedParams { method: Some(method), ..request }).unwrap().file
+        });
+        assert!(first == second, "{method}");
+    }
+}
+
+#[test]
+fn guessable_passphrase_gets_a_warning_with_every_method() {
+    let cover = png(photo());
+    for method in [Method::Lsb, Method::Adaptive, Method::Jpeg] {
+        for (text, is_weak) in [("1234", true), ("ladder violet oyster mango quartz", false)] {
+            let passphrase = Passphrase::new(text.to_owned()).unwrap();
+            let request = params(&cover, b"secret", Some(&passphrase));
+            let stego = codec().embed(&EmbedParams { method: Some(method), ..request }).unwrap();
+            let has_warning = stego.warnings.contains(&EmbedWarning::GuessablePassphrase);
+            assert_eq!(has_warning, is_weak, "{method}, {text}");
         }
     }
 }

@@ -260,6 +260,15 @@ describe("three nodes", () => {
       const caption = await page.textContent("figure:has(#shown-difference) figcaption");
       const [changed, total] = caption.replaceAll(",", "").match(/\d+/g).map(Number);
       assert.ok(changed > 0 && changed <= total, caption);
+
+      // A reply in the received photo is refused, and a weak passphrase only gets a warning.
+      await page.setInputFiles("#embed-cover input", { ...jpeg, buffer: (await download(page, "#embed-download")).bytes });
+      await page.getByLabel("No, I send it as a file").check();
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome .message.bad", /already hides a message.*use another photo/);
+      await page.fill("#embed-pass", "1234");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-outcome", /This passphrase is easy to guess/);
     });
   });
 

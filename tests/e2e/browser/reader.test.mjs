@@ -335,6 +335,15 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       }
     });
 
+    test("refuses a reply in the received photo, and warns of a weak passphrase", async () => {
+      const page = await open();
+      await fillIn(page, { cover: robust, message: "my reply", passphrase: PASSPHRASE });
+      assert.match((await hide(page)).error, /already hides a message.*Choose another photo/);
+      await fillIn(page, { cover: photo, passphrase: "1234" });
+      assert.equal((await hide(page)).error, undefined);
+      assert.match(await page.innerText("#embed-warning"), /This passphrase is easy to guess/);
+    });
+
     test("checks the size at once, and offers what would fit", async () => {
       const page = await open();
       await fillIn(page, { cover: photo, secret: write("18k", noise(18, 18_000)), isRobust: true });

@@ -32,6 +32,7 @@ use self::plane::{Plane, Size};
 use self::spectrum::{frame, frame_size};
 use self::writer::{Change, Writer};
 use crate::error::{Result, StegoError};
+use crate::limits::ROBUST_SIDE_PIXELS_MIN;
 use crate::method::jpeg;
 use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret};
 use crate::payload::keys::{MasterKey, Passphrase};
@@ -68,6 +69,8 @@ const CAPACITY_TRIALS: usize = 5;
 /// # Errors
 /// - [`StegoError::RobustNeedsPassphrase`] and [`StegoError::RobustConflict`] for other parameters.
 /// - [`StegoError::GuessablePassphrase`] if the passphrase is weak.
+/// - [`StegoError::CoverHasRobustSecret`] if the cover has a secret that a correction of the
+///   passphrase opens. A secret with the same passphrase is replaced.
 /// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
 /// - [`StegoError::Image`] if the cover is unreadable.
 pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
@@ -96,7 +99,13 @@ fn embed_with_key(
         (jpeg::has_secret(params.cover.bytes, params.passphrase), RobustCover::open(source))
     });
     let cover = cover?;
-    let overwrites = has_ordinary_secret || reader::read(&cover.host.luma, &master).is_ok();
+    let opens = |key: &MasterKey| reader::read(&cover.host.luma, key).is_ok();
+    // The writer erases only a secret that has its own key.
+    let mut variants = params.passphrase.into_iter().flat_map(tried_by_receiver).skip(1);
+    if variants.any(|variant| opens(&MasterKey::for_robust(&variant))) {
+        return Err(StegoError::CoverHasRobustSecret);
+    }
+    let overwrites = has_ordinary_secret || opens(&master);
     let written = write_checked(&cover, &master, params.seed, &packed)?;
     let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
     let (file, losses) = cover.finish(file, params.metadata);
@@ -114,7 +123,7 @@ fn embed_with_key(
         },
         pdq: cover.pdq,
     };
-    Ok(stego.with_location_warnings(params.metadata))
+    Ok(stego.with_request_warnings(params))
 }
 
 /// Packs the secret for a cover of this `shape`. Also returns the most bytes that the shape allows.
@@ -280,11 +289,7 @@ pub(crate) fn extract(
 ) -> Result<Secret> {
     let grey = luma(&image, image.shape.alpha.then_some(Background::White));
     drop(image);
-    for (reading, warning) in passphrase.readings() {
-        // Most older readings come from before robust secrets, and are not worth their keys.
-        if !matches!(warning, None | Some(ExtractWarning::KeyChecksum)) {
-            continue;
-        }
+    for (reading, warning) in readings(passphrase) {
         stegcluster_imaging::cancel::checkpoint();
         match search(&grey, &MasterKey::for_robust(reading)) {
             Ok((packed, flags)) => {
@@ -295,6 +300,44 @@ pub(crate) fn extract(
         }
     }
     Err(StegoError::NoPayload)
+}
+
+/// Iterates over the readings of `passphrase` that a robust secret can have. The others come from
+/// earlier versions, and are not worth their keys.
+fn readings(
+    passphrase: &Passphrase,
+) -> impl Iterator<Item = (&Passphrase, Option<ExtractWarning>)> {
+    let readings = passphrase.readings();
+    readings.filter(|(_, warning)| matches!(warning, None | Some(ExtractWarning::KeyChecksum)))
+}
+
+/// Iterates over the passphrases that an extraction with `passphrase` tries, beginning with itself.
+fn tried_by_receiver(passphrase: &Passphrase) -> impl Iterator<Item = Passphrase> {
+    readings(passphrase).map(|(reading, _)| reading.clone()).chain(passphrase.corrections())
+}
+
+/// Checks that the passphrase of an ordinary embed opens no robust secret in its cover. `grey`
+/// returns the cover's luma, and is called only if there can be one.
+///
+/// # Errors
+/// [`StegoError::CoverHasRobustSecret`].
+pub(crate) fn check_cover(
+    params: &EmbedParams<'_>,
+    shape: &Shape,
+    grey: impl FnOnce() -> Result<Image>,
+) -> Result<()> {
+    let Some(passphrase) = params.passphrase else { return Ok(()) };
+    if params.is_common || shape.width.min(shape.height) < ROBUST_SIDE_PIXELS_MIN {
+        return Ok(());
+    }
+    let grey = grey()?;
+    for passphrase in tried_by_receiver(passphrase) {
+        stegcluster_imaging::cancel::checkpoint();
+        if search(&grey, &MasterKey::for_robust(&passphrase)).is_ok() {
+            return Err(StegoError::CoverHasRobustSecret);
+        }
+    }
+    Ok(())
 }
 
 /// Reads the payload of an 8-bit grey image, or else of a photo between its bars.

@@ -69,6 +69,33 @@ fn cover_with_a_secret_gets_a_warning() {
 }
 
 #[test]
+fn reply_that_would_leave_a_robust_secret_readable_is_refused() {
+    let passphrase = |text: &str| Passphrase::new(text.to_owned()).unwrap();
+    let same = passphrase("ladder violet oyster mango quartz");
+    let old = embed_robust(&EmbedParams { passphrase: Some(&same), ..params(PHOTO, b"old") });
+    let received = send(&decode(&old.unwrap().file), 800, LossyFormat::Jpeg, 80);
+    let as_jpeg = jpeg::compress(&received, 90).unwrap().file;
+    let as_png = png::encode(&received);
+    let reply = |cover, format, passphrase| EmbedParams {
+        passphrase: Some(passphrase),
+        format,
+        ..params(cover, b"new")
+    };
+    let codec = Codec::new(CoverCache::new(0));
+    let capitalised = passphrase("Ladder violet oyster mango quartz");
+    for result in [
+        codec.embed(&reply(&as_jpeg, OutputFormat::Jpeg, &same)),
+        codec.embed(&reply(&as_jpeg, OutputFormat::Png, &same)),
+        codec.embed(&reply(&as_png, OutputFormat::Jpeg, &capitalised)),
+        embed_robust(&reply(&as_jpeg, OutputFormat::Jpeg, &capitalised)),
+    ] {
+        assert_eq!(result.err(), Some(StegoError::CoverHasRobustSecret));
+    }
+    let other = passphrase("quartz mango oyster violet ladder");
+    codec.embed(&reply(&as_jpeg, OutputFormat::Jpeg, &other)).unwrap();
+}
+
+#[test]
 fn a_kilobyte_survives_two_messengers() {
     let secret = noise(1, 1024);
     let stego = embed(PHOTO, &secret).unwrap();

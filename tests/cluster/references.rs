@@ -16,6 +16,7 @@ use stegcluster_imaging::decode::ImageFile;
 use stegcluster_stego::default_cover;
 use stegcluster_types::Digest;
 
+use crate::deployment::metric;
 use crate::support::{Cluster, command};
 use crate::watermarks::{crop, run};
 
@@ -83,7 +84,12 @@ impl Sender {
     /// Runs a command in the home directory, asserts its exit code, and returns its output.
     #[track_caller]
     pub fn run(&self, port: u16, line: &str, code: i32) -> String {
-        let line = format!("{line} --servers=127.0.0.1:{port}");
+        self.run_line(&format!("{line} --servers=127.0.0.1:{port}"), code)
+    }
+
+    /// Like [`Self::run`], for a line that names its servers.
+    #[track_caller]
+    fn run_line(&self, line: &str, code: i32) -> String {
         let mut command = command(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
         // Without a token, the command would bypass a proxy in front of its own node.
         command.envs(self.token.iter().map(|token| ("STEGCLUSTER_TOKEN", token)));
@@ -275,6 +281,29 @@ fn folder_ends_with_its_hits_and_counts_the_rest() {
     fs::remove_file(sender.path("web/a.png")).unwrap();
     let text = sender.run(port, "trace web", 3);
     assert_eq!(text.matches(ASKS_FOR_ORIGINAL).count(), 1, "{text}");
+}
+
+#[test]
+fn each_node_gets_a_part_of_a_batch_and_the_results_keep_their_order() {
+    let cluster = Cluster::formed(3, &[]);
+    let sender = Sender::default();
+    let photo = image::load_from_memory(OTHER_PHOTO).unwrap();
+    for index in 0..3 {
+        let part = photo.crop_imm(600 * index, 300, 520, 400);
+        part.save(sender.path(&format!("{index}.png"))).unwrap();
+    }
+    let servers = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.http_port));
+    let servers = format!("--servers={}", servers.collect::<Vec<_>>().join(","));
+    let requests = |route: &str| {
+        let name = format!(r#"http_requests_total{{route="{route}",status="200"}}"#);
+        [0, 1, 2].map(|node| metric(&cluster, node, &name))
+    };
+    sender.run_line(&format!("mark 0.png 1.png 2.png --for anna --for ben {servers}"), 0);
+    assert_eq!(requests("api_mark"), [Some(2.0); 3]);
+    let text = sender.run_line(&format!("trace ben/2.png anna/0.png ben/1.png {servers}"), 0);
+    assert_eq!(requests("api_trace"), [Some(1.0); 3]);
+    let traced = text.lines().filter_map(|line| Some(line.split_once(".png: ")?.0));
+    assert_eq!(traced.collect::<Vec<_>>(), ["ben/2", "anna/0", "ben/1"], "{text}");
 }
 
 #[test]

@@ -220,36 +220,42 @@ impl Batch {
     }
 
     /// Runs `jobs` on enough threads to keep the servers of `client` busy, and reports on them in
-    /// their order. Stops at the first error that would repeat for all others. Returns the results
-    /// of the jobs that succeeded.
+    /// their order. `work` gets a session of its own for each job. Stops at the first error that
+    /// would repeat for all others. Returns the results of the jobs that succeeded.
     pub fn run<Input: Send, Done: Send>(
         &mut self,
         client: &Client,
         jobs: Vec<Job<Input>>,
-        work: impl Fn(&Path, Input, &mut Messages) -> anyhow::Result<Processed<Done>> + Sync,
+        work: impl Fn(&Path, Input, Client, &mut Messages) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
         let threads = jobs.len().min(client.servers().len() * images_at_once());
         let progress = self.is_several.then(|| output::progress_bar(jobs.len()));
         let is_stopped = AtomicBool::new(false);
-        let run_job = |Job { path, input }| {
+        let run_job = |(turn, Job { path, input })| {
             let mut messages = Messages::default();
-            let result = unless_stopped(&is_stopped, || work(&path, input, &mut messages));
+            let session = client.session_in_turn(turn);
+            let result = unless_stopped(&is_stopped, || work(&path, input, session, &mut messages));
             (path, messages, result)
         };
         let mut results = Vec::new();
-        for_each_in_order(jobs, threads, run_job, |(path, messages, result)| {
-            messages.show();
-            match result {
-                JobEnd::Finished(Processed::Done(done)) => results.push(done),
-                JobEnd::Finished(Processed::Skipped { reason }) => self.skip(&path, reason),
-                JobEnd::Failed(error) => self.fail(&path, &error),
-                JobEnd::NotTried => self.leave_out(&path),
-            }
-            if let Some(bar) = progress {
-                bar.set_message(path.escaped());
-                bar.inc(1);
-            }
-        });
+        for_each_in_order(
+            jobs.into_iter().enumerate(),
+            threads,
+            run_job,
+            |(path, messages, result)| {
+                messages.show();
+                match result {
+                    JobEnd::Finished(Processed::Done(done)) => results.push(done),
+                    JobEnd::Finished(Processed::Skipped { reason }) => self.skip(&path, reason),
+                    JobEnd::Failed(error) => self.fail(&path, &error),
+                    JobEnd::NotTried => self.leave_out(&path),
+                }
+                if let Some(bar) = progress {
+                    bar.set_message(path.escaped());
+                    bar.inc(1);
+                }
+            },
+        );
         progress.inspect(|bar| bar.finish_and_clear());
         results
     }

@@ -154,23 +154,21 @@ pub struct Client {
 enum Routing {
     /// Equally busy servers take turns. This counts the requests.
     Balanced(Arc<AtomicUsize>),
-    /// See [`Client::session`]. This has the server that responded last.
-    Session(Arc<Mutex<Option<usize>>>),
+    /// See [`Client::session`].
+    Session(Arc<Mutex<Preference>>),
 }
 
 impl Routing {
     fn preference(&self) -> Preference {
         match self {
             Self::Balanced(turn) => Preference::LeastBusyFrom(turn.fetch_add(1, Ordering::Relaxed)),
-            Self::Session(last) => {
-                last.lock().map_or(Preference::LeastBusyFrom(0), Preference::Server)
-            }
+            Self::Session(preference) => *preference.lock(),
         }
     }
 
     fn record_success(&self, server_index: usize) {
-        if let Self::Session(last) = self {
-            *last.lock() = Some(server_index);
+        if let Self::Session(preference) = self {
+            *preference.lock() = Preference::Server(server_index);
         }
     }
 }
@@ -202,7 +200,13 @@ impl Client {
     /// until it fails. That node has the image in its cache, and its stale reads agree with each
     /// other.
     pub fn session(&self) -> Self {
-        Self { routing: Routing::Session(Arc::new(Mutex::new(None))), ..self.clone() }
+        self.session_in_turn(0)
+    }
+
+    /// Like [`Self::session`], for one of many. Equally busy servers get consecutive turns.
+    pub fn session_in_turn(&self, turn: usize) -> Self {
+        let preference = Mutex::new(Preference::LeastBusyFrom(turn));
+        Self { routing: Routing::Session(Arc::new(preference)), ..self.clone() }
     }
 
     /// Sets [`RetryPolicy::attempt_timeout`].

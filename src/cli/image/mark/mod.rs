@@ -283,8 +283,9 @@ pub fn run(args: &MarkArgs) -> Result<exit::Code> {
     }
     let marker =
         Marker { args, client: &client, delivery: &delivery, manifests, counts: Mutex::default() };
-    let marked =
-        batch.run(&client, jobs, |path, plan, messages| marker.mark(path, plan?, messages)).len();
+    let marked = batch
+        .run(&client, jobs, |path, plan, session, out| marker.mark(path, plan?, session, out))
+        .len();
     let counts = *marker.counts.lock();
     marker.manifests.values().try_for_each(|manifest| manifest.lock().finish())?;
     marker.print_notes(counts);
@@ -376,7 +377,13 @@ fn targets_in<'a>(root: &'a Path, jobs: &'a [ImageJob]) -> impl Iterator<Item = 
 
 impl Marker<'_> {
     /// Makes the missing copies of one image. Lists those that exist, also after an error.
-    fn mark(&self, path: &Path, plan: ImagePlan, messages: &mut Messages) -> Result<Processed<()>> {
+    fn mark(
+        &self,
+        path: &Path,
+        plan: ImagePlan,
+        session: Client,
+        messages: &mut Messages,
+    ) -> Result<Processed<()>> {
         let ImagePlan { original, content, title, may_be_copy, targets } = plan;
         let Original { destination: root, media_type, .. } = original;
         let bytes = match content {
@@ -387,7 +394,6 @@ impl Marker<'_> {
         if may_be_copy && record_of_copy(self.client, sha256)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
         }
-        let session = self.client.session();
         let source = Source {
             path,
             title,

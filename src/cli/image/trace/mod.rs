@@ -152,7 +152,10 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
         Job { path: image.path, input: source }
     };
     let jobs = images.into_iter().map(job).collect();
-    let results = batch.run(&client, jobs, |path, source, out| tracer.trace(path, source, out));
+    let results = batch.run(&client, jobs, |path, source, session, out| {
+        // Without a quorum, the nodes may have different records.
+        tracer.trace(path, source, if args.stale { &client } else { &session }, out)
+    });
     if args.blind && !results.is_empty() {
         output::warning(&format!("--blind: {BLIND_CAVEAT}"));
     }
@@ -182,9 +185,10 @@ impl Tracer<'_> {
         &self,
         path: &Path,
         source: Source,
+        client: &Client,
         messages: &mut Messages,
     ) -> Result<Processed<ImageResult>> {
-        let Self { args, client, .. } = *self;
+        let args = self.args;
         // A saved web page has error pages and scripts with the extensions of images.
         if source == Source::Directory && files::head(path).is_ok_and(|it| !format::is_image(&it)) {
             return Ok(Processed::Skipped { reason: NOT_AN_IMAGE });

@@ -39,17 +39,24 @@ pub fn trace_with_references<I: CopyIndex>(
 ) -> Result<Findings, I::Error> {
     let mut search =
         ArchiveSearch { index, query, archive, layers_max, loaded: Vec::new(), tried: Vec::new() };
+    // The first search would meet the image of an identical copy, and then be repeated.
+    if let Some(id) = query.exact
+        && let Some(copy) = index.copy(id)?
+    {
+        search.load(copy.original)?;
+    }
     let mut has_ranked = false;
     let mut is_crowded = false;
     let mut round = 1;
     loop {
         let originals = [query.originals, &search.loaded].concat();
         let mut tracer = Tracer::run(index, Query { originals: &originals, ..query })?;
-        let mut must_repeat = round < ROUNDS_MAX && search.load_mentioned(&tracer.findings())?;
+        let mut must_repeat =
+            round < ROUNDS_MAX && search.load_mentioned(&tracer.findings(), round)?;
         if !must_repeat && !has_ranked && !tracer.is_done() {
             has_ranked = true;
             is_crowded = search.try_candidates(&mut tracer)? == Candidates::Left;
-            must_repeat = round < ROUNDS_MAX && search.load_mentioned(&tracer.findings())?;
+            must_repeat = round < ROUNDS_MAX && search.load_mentioned(&tracer.findings(), round)?;
         }
         if !must_repeat {
             let mut findings = tracer.findings();
@@ -104,7 +111,7 @@ impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
 
     /// Loads the references of the images that `findings` has met without their originals. Returns
     /// true if there were any.
-    fn load_mentioned(&mut self, findings: &Findings) -> Result<bool, I::Error> {
+    fn load_mentioned(&mut self, findings: &Findings, round: usize) -> Result<bool, I::Error> {
         let count_before = self.loaded.len();
         let blind = findings.images.iter().filter(|image| !image.is_informed);
         let (marked, unmarked): (Vec<_>, Vec<_>) = blind.partition(|image| image.has_evidence());
@@ -112,17 +119,23 @@ impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
         for &(id, _) in &findings.strays {
             files.extend(self.index.copy(id)?.map(|copy| copy.original));
         }
-        if count_before == 0 {
+        if round == 1 {
             files.extend(unmarked.iter().map(|image| image.original).take(LOOK_ALIKES_MAX));
         }
         for file in files {
-            if !self.is_loaded(file)
-                && let Some(original) = self.open(self.archive.id_of(file)?, file)
-            {
-                self.loaded.push(original);
-            }
+            self.load(file)?;
         }
         Ok(self.loaded.len() > count_before)
+    }
+
+    /// Loads the reference of `file`, unless its original is known already.
+    fn load(&mut self, file: Digest) -> Result<(), I::Error> {
+        if !self.is_loaded(file)
+            && let Some(original) = self.open(self.archive.id_of(file)?, file)
+        {
+            self.loaded.push(original);
+        }
+        Ok(())
     }
 
     /// Searches for the archive's candidates one by one, and keeps those that have a watermark.

@@ -85,6 +85,7 @@ pub use self::safety::{NoSafeSize, Risk, report_public_cover};
 pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
+use stegcluster_imaging::luma::luma;
 use stegcluster_imaging::metadata::{has_free_text, has_position};
 use stegcluster_imaging::parallel;
 
@@ -128,6 +129,11 @@ pub struct EmbedParams<'a> {
 }
 
 impl EmbedParams<'_> {
+    /// Returns true if an ordinary embed searches the cover for a robust secret.
+    pub fn searches_cover(&self) -> bool {
+        self.passphrase.is_some() && !self.is_common
+    }
+
     /// Returns true if grey covers should stay grey, and blank areas blank. That cannot hide an
     /// open payload, nor the changes to a public cover.
     fn keeps_structure(&self) -> bool {
@@ -247,10 +253,13 @@ impl Codec {
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
-        robust::check_cover(params, &cover.shape, || cover.luma_image())?;
         let ((pdq, safe_size), stego) =
             parallel::join(|| (cover.pdq(), cover.safe_size()), || cover.embed(params));
         let stego = stego?;
+        robust::check_cover(params, &cover.shape, || match cover.luma_image() {
+            Some(grey) => Ok(grey),
+            None => Ok(luma(&params.cover.open()?.decode()?, None)),
+        })?;
         let (file, mut losses) = match &source {
             JpegSource::Converted(precover) => {
                 precover.conversion.add_metadata(&stego.file, params.metadata)

@@ -46,6 +46,8 @@ mod bytes_per_pixel {
     pub const TRACE_READING: u64 = 1;
     /// The search for a watermark or for a robust secret.
     pub const SEARCH: u64 = 2;
+    /// That search in an embed, beside the cover's costs and the stego image.
+    pub const COVER_SEARCH: u64 = 7;
     pub const PREVIEW: u64 = 6;
 }
 
@@ -82,13 +84,12 @@ pub fn embed(cover: &ImageInfo, method: Method, secret_bytes: u64, is_encrypted:
         Method::Jpeg if has_coefficients(cover) => bytes_per_pixel::EMBED_COEFFICIENTS,
         _ => bytes_per_pixel::EMBED,
     };
-    let embedding = with_image(cover, per_pixel);
-    if !is_encrypted {
-        return embedding + secret_bytes;
-    }
-    // The cover is first searched for a robust secret.
-    let searching = with_image(cover, bytes_per_pixel::SEARCH) + ROBUST_SEARCH_BYTES;
-    searching.max(embedding + KEY_BYTES) + secret_bytes
+    with_image(cover, per_pixel) + secret_bytes + if is_encrypted { KEY_BYTES } else { 0 }
+}
+
+/// Estimates the step of an ordinary embed that searches the cover for a robust secret.
+pub fn cover_search(cover: &ImageInfo, secret_bytes: u64) -> u64 {
+    with_image(cover, bytes_per_pixel::COVER_SEARCH) + secret_bytes + ROBUST_SEARCH_BYTES
 }
 
 /// Estimates a robust embed, or the test of a cover for one.
@@ -230,6 +231,7 @@ mod tests {
             ("robust", robust(&camera)),
             ("extract", extract(&camera, true)),
             ("embed", embed(&phone, Method::Jpeg, 200_000, true)),
+            ("search in a cover", cover_search(&phone, 200_000)),
             ("embed from a PNG", embed(&png(), Method::Jpeg, 200_000, true)),
         ] {
             assert!(bytes < JOB_BYTES_MAX, "{job}: {bytes}");

@@ -283,6 +283,9 @@ impl Service {
                 params.passphrase.is_some(),
             )
         };
+        if !robust && params.searches_cover() {
+            cost = cost.max(cost::cover_search(&info, params.secret.len() as u64));
+        }
         // The comparison is part of the job. A job of its own would wait for memory while it holds
         // that of the image, and many such jobs would block each other.
         let comparison = cost::compare(&info, &info) + info.raster_bytes;

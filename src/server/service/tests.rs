@@ -79,7 +79,7 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
     let fixture = TestService::new();
     let service = &fixture.service.for_request(Requester::Own, Clearance::Reader);
     let warnings = async |id, cover: &Bytes| {
-        let passphrase = Some(Passphrase::new("open".into()).unwrap());
+        let passphrase = Passphrase::new("five random words are better".into()).ok();
         let cover = Some(cover.clone());
         let request = EmbedRequest { cover, passphrase, method: None, ..request(Some(id), b"x") };
         service.embed(request).await.unwrap().outcome.stego.warnings
@@ -120,11 +120,17 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
         embed(b"attack at dusk").await,
         Err(ServiceError::IdempotencyConflict { .. })
     ));
-    // An ordinary embed does not look for a robust secret, but the ledger knows the file.
-    let cover = Some(first.outcome.stego.file.clone());
-    let again =
-        EmbedRequest { cover, method: None, passphrase: passphrase(), ..request(None, b"x") };
-    let warnings = service.embed(again).await.unwrap().outcome.stego.warnings;
+    let reply = async |passphrase| {
+        let cover = Some(first.outcome.stego.file.clone());
+        service.embed(EmbedRequest { cover, method: None, passphrase, ..request(None, b"x") }).await
+    };
+    assert!(matches!(
+        reply(passphrase()).await,
+        Err(ServiceError::Stego(StegoError::CoverHasRobustSecret))
+    ));
+    // Another passphrase does not open the secret, but the ledger knows the file.
+    let other = Passphrase::new("ladder violet oyster mango".into()).ok();
+    let warnings = reply(other).await.unwrap().outcome.stego.warnings;
     assert!(warnings.contains(&EmbedWarning::Risk(Risk::OverwrittenSecret)), "{warnings:?}");
     let extracted = service.extract(first.outcome.stego.file, passphrase()).await;
     assert_eq!(extracted.unwrap().secret, "attack at dawn");

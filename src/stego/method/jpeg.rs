@@ -127,14 +127,14 @@ impl JpegCover {
         })
     }
 
-    /// Decodes the luma.
-    pub fn luma_image(&self) -> Result<Image> {
-        self.jpeg.luma_image().map_err(from_jpeg_error)
+    /// Decodes the luma. Returns `None` if the file stores RGB or CMYK.
+    pub fn luma_image(&self) -> Option<Image> {
+        self.jpeg.luma_image().ok()
     }
 
     /// Returns the perceptual hash, or `None` if the cover is too flat or has no luma component.
     pub fn pdq(&self) -> Option<PdqHash> {
-        *self.pdq.get_or_init(|| hash_image(&self.luma_image().ok()?).hash())
+        *self.pdq.get_or_init(|| hash_image(&self.luma_image()?).hash())
     }
 
     /// Embeds a secret in a copy of the cover.

@@ -30,8 +30,8 @@ const FREQUENT_COUNT_MIN: usize = 16;
 const NEW_COLOUR_SHARE_MAX: f64 = 0.85;
 /// The highest [`new_value_share`] of one channel's levels. It is 0 unless levels are unused.
 const NEW_LEVEL_SHARE_MAX: f64 = 0.05;
-/// The lowest [`has_gaps_between_hues`] ratio of a photo. 84 lossless photos had at least 0.5, and
-/// 70 PNGs from WebP, HEIC, AVIF and JPEG at most 0.3.
+/// In a photo, a step of one channel leads to a used colour at least this share as often as a step
+/// of all three. 84 lossless photos had at least 0.5, and 70 PNGs from lossy files at most 0.3.
 const HUE_STEP_RATIO_MIN: f64 = 0.4;
 /// With fewer pairs of colours that differ only in brightness, that ratio is mostly chance.
 const BRIGHTNESS_STEPS_MIN: usize = 30;
@@ -67,6 +67,10 @@ pub(crate) fn safe_size(image: &Image, costs: &[u16]) -> SafeSize {
         return Err(NoSafeSize::GreyAsColour);
     }
     check_colours(&colours, &shape)?;
+    let all_colours = sample.iter().map(|&pixel| colour(image, pixel));
+    if channels == 3 && has_gaps_between_hues(&histogram(all_colours.collect())) {
+        return Err(NoSafeSize::DecodedLossy);
+    }
     Ok(safe_bytes)
 }
 
@@ -132,9 +136,6 @@ fn check_colours(colours: &[Colour], shape: &Shape) -> Result<(), NoSafeSize> {
     };
     if has_palette || (0..channels).any(has_unused_levels) {
         return Err(NoSafeSize::Palette);
-    }
-    if channels == 3 && has_gaps_between_hues(&counts) {
-        return Err(NoSafeSize::DecodedLossy);
     }
     Ok(())
 }

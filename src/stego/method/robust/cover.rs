@@ -70,13 +70,23 @@ impl<'a> RobustCover<'a> {
         Self { source, host: Host::new(image, &grey), pdq }
     }
 
-    /// Returns the JPEG with a change of the luma's low frequencies.
-    pub fn write(&self, spectrum: &Plane) -> Result<Vec<u8>> {
-        let file: &[u8] = match &self.source {
+    fn file(&self) -> &[u8] {
+        match &self.source {
             Source::Original { file, .. } => file,
             Source::Converted { file, .. } => file,
-        };
-        let jpeg = Jpeg::read(file, COVER_PIXELS_MAX).map_err(ImageError::from)?;
+        }
+    }
+
+    /// Decodes the luma at its full size.
+    pub fn grey(&self) -> Result<Image> {
+        let (grey, _) =
+            jpeg::decode_luma(self.file(), COVER_PIXELS_MAX).map_err(ImageError::from)?;
+        Ok(grey)
+    }
+
+    /// Returns the JPEG with a change of the luma's low frequencies.
+    pub fn write(&self, spectrum: &Plane) -> Result<Vec<u8>> {
+        let jpeg = Jpeg::read(self.file(), COVER_PIXELS_MAX).map_err(ImageError::from)?;
         let size = Size { width: jpeg.width().into(), height: jpeg.height().into() };
         let change = Enlargement::new(&Dct::new(self.host.frame_size).inverse(spectrum), size);
         Ok(jpeg.with_changes(|y, row| change.row(y, row)).map_err(ImageError::from)?)

@@ -69,8 +69,8 @@ const CAPACITY_TRIALS: usize = 5;
 /// # Errors
 /// - [`StegoError::RobustNeedsPassphrase`] and [`StegoError::RobustConflict`] for other parameters.
 /// - [`StegoError::GuessablePassphrase`] if the passphrase is weak.
-/// - [`StegoError::CoverHasRobustSecret`] if the cover has a secret that a correction of the
-///   passphrase opens. A secret with the same passphrase is replaced.
+/// - [`StegoError::CoverHasRobustSecret`] if the receiver could still find an earlier secret.
+///   One that has the same passphrase and fills the cover is replaced.
 /// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
 /// - [`StegoError::Image`] if the cover is unreadable.
 pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
@@ -99,13 +99,13 @@ fn embed_with_key(
         (jpeg::has_secret(params.cover.bytes, params.passphrase), RobustCover::open(source))
     });
     let cover = cover?;
-    let opens = |key: &MasterKey| reader::read(&cover.host.luma, key).is_ok();
-    // The writer erases only a secret that has its own key.
-    let mut variants = params.passphrase.into_iter().flat_map(tried_by_receiver).skip(1);
-    if variants.any(|variant| opens(&MasterKey::for_robust(&variant))) {
-        return Err(StegoError::CoverHasRobustSecret);
-    }
-    let overwrites = has_ordinary_secret || opens(&master);
+    // The writer erases a secret that has its own key and fills the image, but no other.
+    let erases = reader::read(&cover.host.luma, &master).is_ok();
+    let other_keys = params.passphrase.into_iter().flat_map(tried_by_receiver).skip(1);
+    let other_keys = other_keys.map(|other| MasterKey::for_robust(&other));
+    let own_key = (!erases).then(|| master.clone());
+    check_for_secret(&cover.grey()?, own_key.into_iter().chain(other_keys))?;
+    let overwrites = has_ordinary_secret || erases;
     let written = write_checked(&cover, &master, params.seed, &packed)?;
     let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
     let (file, losses) = cover.finish(file, params.metadata);
@@ -326,14 +326,18 @@ pub(crate) fn check_cover(
     shape: &Shape,
     grey: impl FnOnce() -> Result<Image>,
 ) -> Result<()> {
-    let Some(passphrase) = params.passphrase else { return Ok(()) };
-    if params.is_common || shape.width.min(shape.height) < ROBUST_SIDE_PIXELS_MIN {
+    if !params.searches_cover() || shape.width.min(shape.height) < ROBUST_SIDE_PIXELS_MIN {
         return Ok(());
     }
-    let grey = grey()?;
-    for passphrase in tried_by_receiver(passphrase) {
+    let passphrases = params.passphrase.into_iter().flat_map(tried_by_receiver);
+    check_for_secret(&grey()?, passphrases.map(|it| MasterKey::for_robust(&it)))
+}
+
+/// Fails if one of the `keys` opens a robust secret in `grey`.
+fn check_for_secret(grey: &Image, keys: impl Iterator<Item = MasterKey>) -> Result<()> {
+    for key in keys {
         stegcluster_imaging::cancel::checkpoint();
-        if search(&grey, &MasterKey::for_robust(&passphrase)).is_ok() {
+        if search(grey, &key).is_ok() {
             return Err(StegoError::CoverHasRobustSecret);
         }
     }

@@ -76,6 +76,11 @@ fn reply_that_would_leave_a_robust_secret_readable_is_refused() {
     let received = send(&decode(&old.unwrap().file), 800, LossyFormat::Jpeg, 80);
     let as_jpeg = jpeg::compress(&received, 90).unwrap().file;
     let as_png = png::encode(&received);
+    let story =
+        png::encode(&screen(&scaled(&received, 800, 450), [800, 1400], [0, 470], |_, _| 0.0));
+    // In place of JFIF, this segment declares RGB.
+    let mut as_rgb = jpeg::compress(&decode(default_cover()), 90).unwrap().file;
+    as_rgb.splice(2..20, *b"\xFF\xEE\0\x0EAdobe\0\x64\0\0\0\0\0");
     let reply = |cover, format, passphrase| EmbedParams {
         passphrase: Some(passphrase),
         format,
@@ -88,11 +93,13 @@ fn reply_that_would_leave_a_robust_secret_readable_is_refused() {
         codec.embed(&reply(&as_jpeg, OutputFormat::Png, &same)),
         codec.embed(&reply(&as_png, OutputFormat::Jpeg, &capitalised)),
         embed_robust(&reply(&as_jpeg, OutputFormat::Jpeg, &capitalised)),
+        embed_robust(&reply(&story, OutputFormat::Jpeg, &same)),
     ] {
         assert_eq!(result.err(), Some(StegoError::CoverHasRobustSecret));
     }
     let other = passphrase("quartz mango oyster violet ladder");
     codec.embed(&reply(&as_jpeg, OutputFormat::Jpeg, &other)).unwrap();
+    codec.embed(&reply(&as_rgb, OutputFormat::Jpeg, &same)).unwrap();
 }
 
 #[test]

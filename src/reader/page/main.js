@@ -201,6 +201,8 @@ function onEmbedChange() {
 
 /** Finds the `capacity` unless it is known. For a messenger, that takes as long as two embeds. */
 async function measure(signal) {
+  // These failures say nothing about the photo.
+  if (Object.hasOwn(FAILURES, capacity?.failure)) capacity = null;
   capacity ??= await run({ capacity: { robust: isForMessenger(), is_decoded: false } }, [cover], signal);
 }
 
@@ -283,7 +285,7 @@ function showForm() {
   byId("loading").hidden = !isHiding() || isReady;
 }
 
-/** Each view keeps its form and its result, and running work goes on. */
+/** Each view keeps its form and its result, and running work goes on until a form changes. */
 function showView() {
   for (const id of ["error", "use-png"]) byId(id).hidden = true;
   document.body.className = isHiding() ? "hiding" : "extracting";

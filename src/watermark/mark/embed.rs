@@ -53,7 +53,7 @@ const DOWNSCALED_JPEG_QUALITY: u8 = 60;
 /// The second attack crops to the central quarter, and compresses.
 const CROPPED_JPEG_QUALITY: u8 = 70;
 /// The power of a photo's fine band follows this share of a change of the level. That band is the
-/// least visible, and a blind trace names colluders by it.
+/// least visible, and a blind trace names colluders by it. Tuned on 31 photos.
 const FINE_BAND_FADING: f32 = 0.4;
 /// The amplitudes of the pattern, the fine band and the low band in a graphic. Its traces rely on
 /// the reference, so the pattern, which aligns a blind trace, is weak.

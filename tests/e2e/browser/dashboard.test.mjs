@@ -164,9 +164,9 @@ describe("three nodes", () => {
       await page.click("#embed-generate");
       await page.check("#embed-messenger");
       await page.setInputFiles("#embed-secret input", text("18k.bin", randomBytes(18_000)));
-      await textIs(page, "#capacity-text", /too large: through a messenger.*No, I send it as a file/);
+      await textIs(page, "#capacity-text", /too large: through a messenger.*No, I send it in a ZIP file/);
       await page.fill("#embed-text", "noon");
-      await page.getByLabel("No, I send it as a file").check();
+      await page.getByLabel("No, I send it in a ZIP file").check();
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#shown-difference");
       assert.deepEqual(await page.evaluate(() => globalThis.uploaded), ["photo.jpg", "photo.jpg", "photo.jpg"]);
@@ -263,7 +263,7 @@ describe("three nodes", () => {
 
       // A reply in the received photo is refused, and a weak passphrase only gets a warning.
       await page.setInputFiles("#embed-cover input", { ...jpeg, buffer: (await download(page, "#embed-download")).bytes });
-      await page.getByLabel("No, I send it as a file").check();
+      await page.getByLabel("No, I send it in a ZIP file").check();
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-outcome .message.bad", /already hides a message.*use another photo/);
       await page.fill("#embed-pass", "1234");

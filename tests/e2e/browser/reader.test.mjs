@@ -347,7 +347,7 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
     test("checks the size at once, and offers what would fit", async () => {
       const page = await open();
       await fillIn(page, { cover: photo, secret: write("18k", noise(18, 18_000)), isRobust: true });
-      await textIs(page, "#fit", /too large.*No, I send it as a file/);
+      await textIs(page, "#fit", /too large.*No, I send it in a ZIP file/);
       await fillIn(page, { secret: write("huge", noise("huge", 4_000_000)), isRobust: false });
       assert.match((await hide(page)).error, /holds 38\.8 KiB\. Even with the strongest changes, a PNG of it holds only 2\.97 MiB/);
       // This needs two bits of each sample.

@@ -10,7 +10,7 @@ const WAIT_MS = 120_000;
 
 export async function launchWebKit() {
   const screen = spawn("Xvfb", ["-displayfd", "1"], { stdio: ["ignore", "pipe", "ignore"] });
-  const [display] = await once(screen.stdout, "data");
+  const [display] = await once(screen.stdout, "data", { signal: AbortSignal.timeout(WAIT_MS) });
   const [port] = await freePorts(1);
   const env = { ...process.env, DISPLAY: `:${Number(display)}`, NO_AT_BRIDGE: "1", WEBKIT_DISABLE_COMPOSITING_MODE: "1" };
   const driver = spawn("WebKitWebDriver", [`--port=${port}`], { env, stdio: "ignore" });

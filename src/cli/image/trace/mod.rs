@@ -153,7 +153,7 @@ pub fn run(args: &TraceArgs) -> Result<exit::Code> {
     };
     let jobs = images.into_iter().map(job).collect();
     let results = batch.run(&client, jobs, |path, source, session, out| {
-        // Without a quorum, the nodes may have different records.
+        // Without a quorum, the nodes may have different records, so one of them does all.
         tracer.trace(path, source, if args.stale { &client } else { &session }, out)
     });
     if args.blind && !results.is_empty() {
@@ -185,7 +185,7 @@ impl Tracer<'_> {
         &self,
         path: &Path,
         source: Source,
-        client: &Client,
+        session: &Client,
         messages: &mut Messages,
     ) -> Result<Processed<ImageResult>> {
         let args = self.args;
@@ -195,7 +195,7 @@ impl Tracer<'_> {
         }
         let file = files::read_image(path, IMAGE_BYTES_MAX)?;
         let attached = self.originals.attachments(file.len() as u64, messages)?;
-        let mut response = client.trace(&file, &attached, args.blind, self.consistency)?.value;
+        let mut response = session.trace(&file, &attached, args.blind, self.consistency)?.value;
         if response.findings.is_empty() && !args.originals.is_empty() {
             // The node does not know of the originals that were sent beforehand.
             response.remedy = None;

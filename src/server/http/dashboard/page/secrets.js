@@ -105,7 +105,7 @@ async function excessText({ file, isTyped }, available, holds) {
  */
 export async function tooSmallAdvice(secret, { capacity_bytes, methods }, isForMessenger) {
   if (secret.file.size > SECRET_BYTES_MAX) return { advice: `No image holds more than ${bytes(SECRET_BYTES_MAX)}. Split the file.` };
-  const asFile = "choose “No, I send it as a file”";
+  const asFile = "choose “No, I send it in a ZIP file”";
   if (isForMessenger && capacity_bytes === 0) return { advice: `This photo is too small or too plain for a messenger. Use a larger one with more detail, or ${asFile}.` };
   const holds = `${isForMessenger ? "through a messenger, this photo carries only" : "this photo holds"} ${bytes(capacity_bytes)}`;
   const excess = await excessText(secret, capacity_bytes, holds);

@@ -18,6 +18,9 @@ use crate::vision::sift::Features;
 
 /// A score that chance hardly gives. In 80 hard leaks, no other of 2,000 images had half of it.
 const CLEAR_SCORE_MIN: f32 = 5.0;
+/// The best of 20 unrelated photos had up to 1.8. Of 140 leaks that only a candidate has named, the
+/// lowest had 2.4.
+const CHANCE_SCORE_MAX: f32 = 2.0;
 /// The suspect's long side has this many of the cells by which a group knows its part.
 const CELLS: f64 = 48.0;
 /// A candidate joins a group that has more than this share of its points.
@@ -37,6 +40,11 @@ impl Candidate {
     /// Returns true if the suspect almost certainly shows the reference, or a look-alike of it.
     pub fn is_clear(&self) -> bool {
         self.location.score >= CLEAR_SCORE_MIN
+    }
+
+    /// Returns true if the suspect resembles the reference more than unrelated images usually do.
+    pub fn is_above_chance(&self) -> bool {
+        self.location.score > CHANCE_SCORE_MAX
     }
 }
 

@@ -21,6 +21,7 @@ const ROUNDS_MAX: usize = 4;
 /// A search is repeated for at most this many images in which it has found no watermark.
 const LOOK_ALIKES_MAX: usize = 5;
 /// While nobody is named, this many candidates are tried even if the suspect hardly resembles them.
+/// If the archive has more references, each must at least resemble it more than by chance.
 const GUESSES: usize = 2;
 /// The most candidates in a row that are tried in vain, while nobody is named. Each takes about a
 /// third of a second.
@@ -141,9 +142,12 @@ impl<I: CopyIndex, A: Archive<Error = I::Error>> ArchiveSearch<'_, I, A> {
     /// Searches for the archive's candidates one by one, and keeps those that have a watermark.
     fn try_candidates(&mut self, tracer: &mut Tracer<'_, I>) -> Result<Candidates, I::Error> {
         let mut failures = 0;
-        for candidate in candidates(self.archive, self.query.suspect.features()) {
+        let candidates = candidates(self.archive, self.query.suspect.features());
+        let can_try_all = candidates.len() <= GUESSES;
+        for candidate in candidates {
             let is_named = tracer.has_name();
-            let is_guess = !is_named && failures < GUESSES;
+            let is_worth_a_guess = can_try_all || candidate.is_above_chance();
+            let is_guess = !is_named && failures < GUESSES && is_worth_a_guess;
             if tracer.is_done() || !(candidate.is_clear() || is_guess) {
                 break;
             }

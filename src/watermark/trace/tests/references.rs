@@ -36,6 +36,16 @@ fn mirrored_inset_is_found_among_look_alikes_of_itself_and_of_its_background() {
 }
 
 #[test]
+fn unrelated_image_is_compared_with_no_reference_unless_there_are_only_two() {
+    let mut ledger = Ledger::new();
+    let unrelated = jpeg(&other_photo());
+    for (left, compared) in [(0, 1), (20, 2), (40, 0)] {
+        ledger.keep_reference(&png(crop_imm(&original(), left, 0, 400, 400).to_image()));
+        assert_eq!(ledger.trace_with_references(&unrelated, 2).originals.len(), compared);
+    }
+}
+
+#[test]
 fn blind_name_is_checked_against_the_reference_if_that_fits_into_the_memory() {
     let (mut ledger, [anna]) = marked();
     ledger.keep_reference(PHOTO);

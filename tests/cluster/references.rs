@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use image::imageops::{FilterType, resize};
 use image::{ImageFormat, RgbImage};
-use stegcluster_api::trace::TraceResponse;
+use stegcluster_api::trace::{DetectionMode, MatchKind, TraceResponse};
 use stegcluster_fixtures::certs::TestCa;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_stego::default_cover;
@@ -281,6 +281,21 @@ fn folder_ends_with_its_hits_and_counts_the_rest() {
     fs::remove_file(sender.path("web/a.png")).unwrap();
     let text = sender.run(port, "trace web", 3);
     assert_eq!(text.matches(ASKS_FOR_ORIGINAL).count(), 1, "{text}");
+}
+
+#[test]
+fn unchanged_photo_needs_no_reference_unless_it_was_marked_twice() {
+    let cluster = Cluster::formed(1, &[]);
+    let (sender, port) = (Sender::new(&cluster), port_of(&cluster));
+    sender.run(port, "mark leak.png --for ben", 0);
+    for (copy, records, detection) in
+        [("photo.anna.png", 1, DetectionMode::Blind), ("leak.ben.png", 2, DetectionMode::Informed)]
+    {
+        let text = sender.run(port, &format!("trace {copy} --json"), 0);
+        let traced: TraceResponse = serde_json::from_str(&text).unwrap();
+        assert_eq!((traced.matched, traced.records.len()), (MatchKind::Exact, records), "{text}");
+        assert_eq!((traced.images[0].detection, traced.remedy), (detection, None), "{text}");
+    }
 }
 
 #[test]

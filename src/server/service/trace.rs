@@ -172,6 +172,8 @@ impl Service {
             .blocking(move || Lookup::new(&index, digest, offered).map(|lookup| (index, lookup)))
             .await?;
         let Lookup { head, exact, originals, unknown } = lookup;
+        let is_settled = originals.is_empty() && exact.as_ref().is_some_and(ExactMatch::is_settled);
+        let is_blind = is_blind || is_settled;
         let probed = self.probe(image).await;
         let info = probed.as_ref().ok().map(|file| *file.info());
         if probed.is_ok()

@@ -7,7 +7,7 @@ use stegcluster_api::trace::{
     TraceResponse, TracedImage, caveat,
 };
 use stegcluster_cluster::ledger::query::Ledger;
-use stegcluster_types::{Digest, Warning};
+use stegcluster_types::{Digest, Signal, Warning};
 use stegcluster_watermark::{Findings, Geometry, LocatedImage, Outcome, Stray, SuspectImage};
 
 use super::Result;
@@ -50,6 +50,14 @@ impl ExactMatch {
             Origin::ThisCluster
         };
         Ok(Some(Self { record, origin }))
+    }
+
+    /// Returns true if a reference could add no name and withdraw none: this cluster has made the
+    /// file from an unmarked photo, and has read its watermark blind.
+    pub(super) fn is_settled(&self) -> bool {
+        self.origin == Origin::ThisCluster
+            && self.record.signal() == Some(Signal::TwoBands)
+            && self.record.parents().is_empty()
     }
 }
 

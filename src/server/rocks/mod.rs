@@ -269,6 +269,28 @@ impl RocksStore {
         Ok(files)
     }
 
+    /// Rewrites each table among `old_files`, usually only once.
+    fn rewrite_tables(&self, old_files: &[PathBuf]) -> Result<()> {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
+        for column in Column::ALL.map(|column| self.column(column)) {
+            self.db.compact_range_cf_opt(column, None::<&[u8]>, None::<&[u8]>, &options);
+        }
+        // That has left the tables without newer keys in their range. For all keys at once, `Force`
+        // would rewrite the others again, and `ForceOptimized` can end at a range whose tables are
+        // all new.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        for table in self.db.live_files().map_err(store_error)? {
+            let path = self.db.path().join(table.name.trim_start_matches('/'));
+            if old_files.contains(&path)
+                && let Some(column) = self.db.cf_handle(&table.column_family_name)
+            {
+                self.db.compact_range_cf_opt(column, table.start_key, table.end_key, &options);
+            }
+        }
+        Ok(())
+    }
+
     fn io_error(&self, error: &std::io::Error) -> StoreError {
         self.explain(StoreError::Io(format!("{}: {error}", self.db.path().display())))
     }
@@ -400,18 +422,7 @@ impl Store for RocksStore {
             self.db.flush_cf(self.column(column)).map_err(|e| self.explain(store_error(e)))?;
         }
         old_files.extend(self.files("sst")?);
-        let mut options = CompactOptions::default();
-        // `ForceOptimized` can end at a range whose tables are all new, and leave the later ranges
-        // out.
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-        for column in Column::ALL {
-            self.db.compact_range_cf_opt(
-                self.column(column),
-                None::<&[u8]>,
-                None::<&[u8]>,
-                &options,
-            );
-        }
+        self.rewrite_tables(&old_files)?;
         // The binding returns no errors from a compaction, so check its effect.
         if !wait_for_readers(|| Ok(!old_files.iter().any(|file| file.exists())))? {
             return Ok(false);

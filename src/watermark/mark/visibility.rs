@@ -10,8 +10,9 @@ use stegcluster_imaging::simd::{round_to_i32, vectorised};
 use crate::mark::embed::WatermarkSignal;
 use crate::vision::plane::{ImageView, Plane};
 
-/// About this many rows of blocks are measured, at equal distances.
+/// About this many rows and columns of blocks are measured, at equal distances.
 const SAMPLED_BANDS: usize = 48;
+const SAMPLED_COLUMNS: usize = 192;
 /// The window of the local contrast, in cells.
 const WINDOW_SIGMA: f64 = 1.5;
 /// A flat area masks a change as if it had this variance, in grey levels squared.
@@ -57,15 +58,21 @@ impl<'a> VisibilityMeter<'a> {
         let mut deltas = vec![0.0; 8 * width];
         let mut sums = [0.0; 3];
         let mut blocks = 0.0;
+        // An even step would meet only one side of the larger blocks of a lossy format.
+        let columns = (0..width / 8).step_by((width / 8 / SAMPLED_COLUMNS) | 1);
         let step = (height / 8 / SAMPLED_BANDS).max(1);
         for band in (step / 2..height / 8).step_by(step) {
             let rows = deltas.chunks_exact_mut(width).enumerate();
             rows.for_each(|(y, row)| signal.row(8 * band + y, row));
             vectorised(
                 #[inline(always)]
-                || (0..width / 8).for_each(|x| self.add_block(&deltas, [x, band], &mut sums)),
+                || {
+                    for column in columns.clone() {
+                        self.add_block(&deltas, [column, band], &mut sums);
+                    }
+                },
             );
-            blocks += (width / 8) as f64;
+            blocks += columns.len() as f64;
         }
         let [small, large, unmasked] = sums.map(|sum| (sum / blocks).sqrt());
         let parts = [small, large, unmasked.sqrt()].into_iter().zip(WEIGHTS);

@@ -8,6 +8,7 @@ reach the other two nodes over the link. They never retry. The phases:
   crash     The leader is killed several times. Measures the time until a client has a write acknowledged.
   freeze    The same, but the leader is frozen.
   pauses    The leader's radio pauses for 80 ms, 30 times. Counts the new terms, none of which was needed.
+  limit     Finds the longest pause that causes no election in 15 tries.
 
 Prints a Markdown table. Exits with 1 if a phase fails, if a pause makes stegcluster hold an election, or if etcd with
 its defaults replaces a crashed leader sooner.
@@ -42,15 +43,22 @@ LINKS = {
     "loopback": Link("loopback"),
     "hotspot": Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000),
 }
-PHASES = ["idle", "crash", "freeze", "pauses"]
-ETCD_FLAGS = {"default": [], "tuned": ["--heartbeat-interval=10", "--election-timeout=50"]}
+PHASES = ["idle", "crash", "freeze", "pauses", "limit"]
+ETCD_FLAGS = {
+    "default": [],
+    # The fastest setting that holds no election in the phase `pauses`.
+    "steady": ["--heartbeat-interval=25", "--election-timeout=250"],
+    "tuned": ["--heartbeat-interval=10", "--election-timeout=50"],
+}
 NODES = 3
 # The nodes get this long to adapt to the link.
 LEAD_IN_S = 3
 READY_TIMEOUT_S = 20
 PAUSES = 30
 PAUSE_S = 0.08
-PAUSE_INTERVAL_S = 2
+PAUSE_INTERVAL_S = 1.2
+LIMIT_PAUSES = 15
+LIMIT_LENGTHS_MS = [0, 20, 40, 60, 80, 100, 120, 140, 160, 180, 200, 400, 600, 800, 1000]
 # A multiple of the periods of all messages.
 IDLE_S = 30
 REQUEST_ERRORS = (OSError, EOFError, ValueError, asyncio.TimeoutError)
@@ -242,17 +250,37 @@ class Trial:
             times_ms.append(await self.fail_leader(signal_number))
         self.record(phase, {"times_ms": times_ms, "median_ms": statistics.median(times_ms)})
 
+    async def pause_leader(self, length_s: float) -> int:
+        """Pauses the leader's radio once. Returns the number of new terms."""
+        term = await self.term()
+        with self.network.off_the_air((await self.leader()).host):
+            await asyncio.sleep(length_s)
+        await asyncio.sleep(PAUSE_INTERVAL_S)
+        return await self.term() - term
+
     async def pauses(self):
         # Only the forwarder drops packets.
         if not self.network.is_slow:
             self.record("pauses", {"elections": None})
             return
-        term = await self.term()
-        for _ in range(PAUSES):
-            with self.network.off_the_air((await self.leader()).host):
-                await asyncio.sleep(PAUSE_S)
-            await asyncio.sleep(PAUSE_INTERVAL_S)
-        self.record("pauses", {"elections": await self.term() - term})
+        self.record("pauses", {"elections": sum([await self.pause_leader(PAUSE_S) for _ in range(PAUSES)])})
+
+    async def rides_out(self, length_ms: int) -> bool:
+        for _ in range(LIMIT_PAUSES):
+            if await self.pause_leader(length_ms / 1000):
+                return False
+        return True
+
+    async def limit(self) -> None:
+        """Finds the longest harmless pause by bisection."""
+        if not self.network.is_slow:
+            self.record("limit", {"pause_ms": None})
+            return
+        lengths_ms = LIMIT_LENGTHS_MS
+        while len(lengths_ms) > 1:
+            middle = len(lengths_ms) // 2
+            lengths_ms = lengths_ms[middle:] if await self.rides_out(lengths_ms[middle]) else lengths_ms[:middle]
+        self.record("limit", {"pause_ms": lengths_ms[0]})
 
     async def run(self):
         steps = {
@@ -261,6 +289,7 @@ class Trial:
             "crash": functools.partial(self.fail_leaders, "crash", signal.SIGKILL),
             "freeze": functools.partial(self.fail_leaders, "freeze", signal.SIGSTOP),
             "pauses": self.pauses,
+            "limit": self.limit,
         }
         errors = []
         for phase in ("start", *self.args.phases):
@@ -308,6 +337,7 @@ def table(args, results):
         ("crash", "leader killed: median ms to the first write", "median_ms"),
         ("freeze", "leader frozen: median ms to the first write", "median_ms"),
         ("pauses", f"needless elections in {PAUSES} pauses of {1000 * PAUSE_S:.0f} ms", "elections"),
+        ("limit", "longest pause without an election, ms", "pause_ms"),
     ]
     lines = [[" / ".join(args.systems), *(LINKS[link].title for link in results)], ["---"] * (1 + len(results))]
     for phase, title, key in rows:

@@ -14,7 +14,7 @@ from PIL import Image
 
 import baselines
 from cases import Baseline, Case, Row, Sample
-from inputs import DEFAULT_COVER, Photo, leak_of
+from inputs import DEFAULT_COVER, FOLDER_IMAGES, Photo, leak_of
 from interfaces import CommandLine, Http, Method, Reader, Trace, Workspace
 from timing import Timing, require
 
@@ -101,6 +101,14 @@ class Session:
         timing, _ = self.mark(original, "Tom Weber", "JPEG")
         return Sample(timing, original)
 
+    def existing_copy(self) -> Sample:
+        first = self.marked_copy()
+        original = self.photo.file("jpg")
+        copy = self.workspace.new_path("jpeg")
+        timing = self.client.mark(original, RECIPIENT, copy, wants_existing=True)
+        require(copy.read_bytes() == first.read_bytes(), "the recipient got another copy")
+        return Sample(timing, original)
+
     def copies_for_list(self) -> Sample:
         self.marked_copy()
         original = self.photo.file("jpg")
@@ -129,6 +137,18 @@ class Session:
     def trace_nothing(self, is_blind: bool) -> Sample:
         self.marked_copy()
         return self.trace(Trace(self.unrelated.file("jpg"), is_blind, has_match=False), "none")
+
+    def trace_folder(self) -> Sample:
+        """Searches a folder without a leak, among 20 originals. Over HTTP, each image is one request."""
+        self.marked_copy()
+        copies = self.workspace.new_path("copies")
+        self.workspace.command("mark", self.photo.tiles(), f"--for={RECIPIENT}", f"--out={copies}/")
+        folder = self.unrelated.folder()
+        paths = list(folder.iterdir()) if isinstance(self.interface, Http) else [folder]
+        outputs = [self.client.trace(Trace(path, has_match=False)) for path in paths]
+        matches = [json.loads(line)["match"] for output in outputs for line in output.stdout.splitlines()]
+        require(matches == ["none"] * FOLDER_IMAGES, f"the matches are {matches}")
+        return Sample(sum((output.timing for output in outputs), Timing()), folder)
 
     def report(self) -> Sample:
         trace = Trace(leak_of(self.marked_copy()), original=self.photo.file("jpg"))
@@ -218,12 +238,13 @@ def embed_and_extract(
 FEATURES = [
     rare(first_copy("an AVIF", "avif", "WEBP", baselines.AVIF_TO_WEBP)),
     rare(first_copy("a JPEG XL", "jxl", "JPEG", baselines.JXL_TO_JPEG)),
-    rare(first_copy("a TIFF", "tiff", "PNG", baselines.TO_PNG)),
+    first_copy("a TIFF", "tiff", "PNG", baselines.TO_PNG),
     first_copy("a HEIC", "heic", "JPEG", baselines.HEIC_TO_JPEG),
     first_copy("a WebP", "webp", "WEBP", baselines.WEBP_TO_WEBP),
     first_copy("a PNG", "png", "PNG", baselines.TO_PNG),
     first_copy("a JPEG", "jpg", "JPEG", baselines.JPEG_TO_JPEG),
     Feature("further copy of a JPEG", baselines.JPEG_TO_JPEG, Session.further_copy),
+    Feature("existing copy of a JPEG", baselines.JPEG_TO_JPEG, Session.existing_copy),
     Feature("copies for a list", baselines.JPEG_TO_JPEGS, Session.copies_for_list, LARGE, (CommandLine,)),
     Feature("trace of an unchanged copy", baselines.DECODE_JPEG, Session.trace_copy),
     Feature("trace of a leak", baselines.DECODE_JPEG, lambda it: it.trace_leak(is_blind=False)),
@@ -231,6 +252,7 @@ FEATURES = [
     Feature("trace that finds nothing", baselines.DECODE_JPEG, lambda it: it.trace_nothing(is_blind=False)),
     Feature("blind trace that finds nothing", baselines.DECODE_JPEG, lambda it: it.trace_nothing(is_blind=True)),
     Feature("report with the original", baselines.DECODE_JPEG, Session.report, LARGE),
+    Feature("trace of a folder", baselines.DECODE_FOLDER, Session.trace_folder),
     *embed_and_extract("JPEG", JPEG, baselines.STEGHIDE_EMBED, baselines.STEGHIDE_EXTRACT),
     Feature("map of changes", baselines.JPEG_TO_JPEG, Session.map_of_changes, LARGE, (Http,)),
     *embed_and_extract("JPEG, large secret", JPEG_LARGE_SECRET, baselines.JPEG_TO_JPEG, baselines.DECODE_JPEG, LARGE),

@@ -1,6 +1,7 @@
 """Makes the input files from a photo, each when it is first needed."""
 
 import dataclasses
+import itertools
 import math
 import pathlib
 
@@ -16,6 +17,10 @@ JPEG_QUALITY = 90
 LEAK_CROP = 0.9
 LEAK_SCALE = 0.9
 LEAK_QUALITY = 75
+FOLDER_IMAGES = 5
+# The tiles of one photo stand for 20 different originals.
+TILE_COLUMNS = 5
+TILE_ROWS = 4
 # Pillow writes all other formats. The fast presets keep the preparation short.
 ENCODERS = {
     "heic": "heif-enc -q 50 -p preset=ultrafast {source} -o {target}",
@@ -50,12 +55,35 @@ class Photo:
             Image.open(self.file("jpg")).save(path, compress_level=1)
         return path
 
+    def folder(self) -> pathlib.Path:
+        """Returns a directory of `FOLDER_IMAGES` versions of the photo, each a few pixels narrower."""
+        image = Image.open(self.file("jpg"))
+        boxes = [(3 * number, 0, image.width, image.height) for number in range(FOLDER_IMAGES)]
+        return save_parts(image, boxes, self.directory / f"{self.source.name}-{self.megapixels}-folder")
+
+    def tiles(self) -> pathlib.Path:
+        """Returns a directory of parts of the photo that do not overlap. They have the scale of `source`."""
+        image = Image.open(self.source).convert("RGB")
+        width = image.width // TILE_COLUMNS
+        height = image.height // TILE_ROWS
+        cells = itertools.product(range(TILE_COLUMNS), range(TILE_ROWS))
+        boxes = [(x * width, y * height, (x + 1) * width, (y + 1) * height) for x, y in cells]
+        return save_parts(image, boxes, self.directory / f"{self.source.name}-tiles")
+
     def scaled(self) -> Image.Image:
         image = Image.open(self.source).convert("RGB")
         share = self.megapixels * 1e6 / (image.width * image.height)
         if share < 1 - PIXELS_TOLERANCE:
             return ImageOps.scale(image, math.sqrt(share), Image.Resampling.LANCZOS)
         return image
+
+
+def save_parts(image: Image.Image, boxes: list[tuple[int, int, int, int]], directory: pathlib.Path) -> pathlib.Path:
+    if not directory.exists():
+        directory.mkdir()
+        for number, box in enumerate(boxes):
+            image.crop(box).save(directory / f"{number}.jpg", quality=JPEG_QUALITY, subsampling="4:2:0")
+    return directory
 
 
 def leak_of(copy: pathlib.Path) -> pathlib.Path:

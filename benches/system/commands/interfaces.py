@@ -99,9 +99,10 @@ class CommandLine:
     def __init__(self, workspace: Workspace):
         self.workspace = workspace
 
-    def mark(self, original: pathlib.Path, recipient: str, copy: pathlib.Path) -> Timing:
+    def mark(self, original: pathlib.Path, recipient: str, copy: pathlib.Path, wants_existing: bool = False) -> Timing:
         directory = self.workspace.new_path("copies")
-        output = self.workspace.command("mark", original, "--force", f"--for={recipient}", f"--out={directory}/")
+        flags = [] if wants_existing else ["--force"]
+        output = self.workspace.command("mark", original, *flags, f"--for={recipient}", f"--out={directory}/")
         next(directory.iterdir()).rename(copy)
         return output.timing
 
@@ -136,16 +137,19 @@ class Http:
     def __init__(self, workspace: Workspace):
         self.workspace = workspace
 
-    def post(self, route: str, fields: dict[str, Argument | None], result: pathlib.Path | None = None) -> Output:
+    def post(
+        self, route: str, fields: dict[str, Argument | None], result: pathlib.Path | None = None, *curl_flags: str
+    ) -> Output:
         """Posts a form. With `result`, it saves the raw file there, and otherwise the output is JSON."""
         flags: list[Argument] = ["-H", "Accept: application/octet-stream", "-o", result] if result else []
         for name, value in fields.items():
             if value is not None:
                 flags += ["-F", f'{name}=@"{value}"' if isinstance(value, pathlib.Path) else f"{name}={value}"]
-        return self.workspace.curl(f"/api/v1/{route}", *flags)
+        return self.workspace.curl(f"/api/v1/{route}", *flags, *curl_flags)
 
-    def mark(self, original: pathlib.Path, recipient: str, copy: pathlib.Path) -> Timing:
-        return self.post("mark", {"file": original, "for": recipient}, copy).timing
+    def mark(self, original: pathlib.Path, recipient: str, copy: pathlib.Path, wants_existing: bool = False) -> Timing:
+        header = f"X-Existing-Copy: {json.dumps(wants_existing)}"
+        return self.post("mark", {"file": original, "for": recipient}, copy, "-H", header).timing
 
     def trace(self, trace: Trace) -> Output:
         return self.post(f"trace?blind={json.dumps(trace.is_blind)}", {"file": trace.leak, "original": trace.original})

@@ -5,35 +5,18 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { runInThisContext } from "node:vm";
 
+const LENGTH_BYTES = 4;
 const [worker, program, request, result, ...files] = process.argv.slice(2);
 
-/** Replaces Node's `Blob`, which cannot be read synchronously. */
-class SyncBlob {
-  constructor(parts) {
-    const buffers = parts.map((part) => (typeof part === "string" ? Buffer.from(part) : (part.bytes ?? new Uint8Array(part.buffer, part.byteOffset, part.byteLength))));
-    this.bytes = new Uint8Array(buffers.reduce((size, buffer) => size + buffer.length, 0));
-    this.size = 0;
-    for (const buffer of buffers) {
-      this.bytes.set(buffer, this.size);
-      this.size += buffer.length;
-    }
-  }
-
-  slice = (start, end) => new SyncBlob([this.bytes.subarray(start, end)]);
-  arrayBuffer = () => this.bytes.buffer;
-}
-
-Object.assign(globalThis, {
-  self: globalThis,
-  Blob: SyncBlob,
-  FileReaderSync: class {
-    readAsArrayBuffer = (blob) => blob.arrayBuffer();
-  },
-  postMessage({ content, ...response }) {
-    if (content) writeFileSync(result, content);
-    console.log(JSON.stringify(response));
-  },
-});
+globalThis.self = globalThis;
+globalThis.postMessage = (parts) => {
+  const output = Buffer.concat(parts.map((part) => Buffer.from(part)));
+  const responseEnd = LENGTH_BYTES + output.readUInt32LE(0);
+  console.log(output.toString("utf8", LENGTH_BYTES, responseEnd));
+  writeFileSync(result, output.subarray(responseEnd + LENGTH_BYTES));
+};
 runInThisContext(readFileSync(worker, "utf8"));
 const module = await WebAssembly.compile(readFileSync(program));
-await self.onmessage({ data: { module, request: JSON.parse(request), files: files.map((file) => new SyncBlob([readFileSync(file)])) } });
+const fields = [Buffer.from(request), ...files.map((file) => readFileSync(file))];
+const input = await new Blob(fields.flatMap((field) => [Uint32Array.of(field.length), field])).arrayBuffer();
+self.onmessage({ data: { module, input } });

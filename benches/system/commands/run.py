@@ -20,8 +20,9 @@ import time
 from collections.abc import Iterable
 
 import features
+from backups import REFERENCE_COUNTS, Archive
 from cases import Case, Row
-from inputs import has_megapixels
+from inputs import Photo, has_megapixels
 from ledger import Ledger
 from timing import CheckError, Timing
 
@@ -126,12 +127,15 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stegcluster-commands-")))
         ledger = stack.enter_context(contextlib.closing(Ledger(options.binary, directory)))
+        first = Photo(photos[0], features.LARGE_MEGAPIXELS, directory)
+        archives = [Archive(options.binary, first, count) for count in REFERENCE_COUNTS]
         pairs = itertools.pairwise(itertools.cycle(photos))
         for run, (photo, unrelated) in enumerate(itertools.islice(pairs, options.runs), start=1):
             started_s = time.monotonic()
             with contextlib.closing(features.cases(options.binary, photo, unrelated, directory)) as cases:
                 measure(cases, options.only, results)
-            measure(ledger.cases(), options.only, results)
+            for owner in (ledger, *archives):
+                measure(owner.cases(), options.only, results)
             if not results:
                 raise SystemExit(f"no row matches `{options.only.pattern}`")
             print(f"run {run} of {options.runs}, {photo.name}: {time.monotonic() - started_s:.0f} s", file=sys.stderr)

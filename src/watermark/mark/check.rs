@@ -156,6 +156,14 @@ pub(crate) fn lowest_score(checks: &[RobustnessCheck]) -> f32 {
     required(checks).map(|check| check.score).fold(f32::INFINITY, f32::min)
 }
 
+/// Like [`lowest_score`], but keeps a margin in the check without an attack. Other copies may score
+/// less than this one, and none is made unless it passes that check.
+pub(crate) fn safe_score(checks: &[RobustnessCheck]) -> f32 {
+    let unchanged = checks.iter().filter(|check| check.attack == Attack::None);
+    let reduced = unchanged.map(|check| check.score - (AMPLE_SCORE - DETECTED_SCORE));
+    reduced.fold(lowest_score(checks), f32::min)
+}
+
 fn deviation(luma: &Image, background: Background) -> f64 {
     luma.raster.iter().map(|&v| u64::from(v.abs_diff(background.level()))).sum::<u64>() as f64
 }

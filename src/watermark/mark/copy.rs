@@ -24,7 +24,9 @@ use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{ImageError, png};
 use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal};
 
-use crate::mark::check::{AMPLE_SCORE, CERTAIN_MARGIN, Checker, Graphic, lowest_score, required};
+use crate::mark::check::{
+    AMPLE_SCORE, CERTAIN_MARGIN, Checker, Graphic, lowest_score, required, safe_score,
+};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan};
 use crate::mark::error::WatermarkError;
 use crate::mark::strengths::{Candidate, GAIN_MAX, StrengthSearch};
@@ -205,7 +207,7 @@ struct Trial {
     tuning: Tuning,
     /// It is 0 if all checks reach [`AMPLE_SCORE`], and lower by what they lack.
     merit: f32,
-    lowest_score: f32,
+    safe_score: f32,
 }
 
 impl Trial {
@@ -214,12 +216,12 @@ impl Trial {
         Self {
             tuning,
             merit: scores.map(|score| score - AMPLE_SCORE).sum(),
-            lowest_score: lowest_score(checks),
+            safe_score: safe_score(checks),
         }
     }
 
     fn is_ample(&self) -> bool {
-        self.lowest_score >= AMPLE_SCORE
+        self.safe_score >= AMPLE_SCORE
     }
 }
 
@@ -368,7 +370,7 @@ impl HostImage {
         let first_copy = self.encode_and_check(embedder, self.weakest, id)?;
         // The copies of a transparent image may differ in which backgrounds are checked.
         let is_opaque = first_copy.checks[0].background.is_none();
-        let certain_score = lowest_score(&first_copy.checks) - CERTAIN_MARGIN;
+        let certain_score = safe_score(&first_copy.checks) - CERTAIN_MARGIN;
         let is_certain =
             is_opaque && self.stronger.iter().all(|it| certain_score >= it.tried_below);
         // A cancelled job poisons the lock, but leaves nothing half done.
@@ -410,7 +412,7 @@ impl HostImage {
     fn calibrate(&self, embedder: &Embedder) -> Result<Tuning, ImageError> {
         let mut best = self.check_trial_copy(embedder, self.weakest)?;
         for candidate in &self.stronger {
-            if best.lowest_score >= candidate.tried_below {
+            if best.safe_score >= candidate.tried_below {
                 continue;
             }
             let trial = self.check_trial_copy(embedder, self.tune(embedder, candidate)?)?;

@@ -48,8 +48,7 @@ pub(crate) struct Candidate {
     pub strength: Strength,
     /// The predicted SSIMULACRA 2 score.
     score: f64,
-    /// It is tried only if no earlier one reaches this score in all checks. The default has a
-    /// margin, because real copies may score less than the trial copy.
+    /// It is tried only if no earlier one reaches this score in all checks.
     pub tried_below: f32,
 }
 
@@ -98,12 +97,14 @@ impl<'a> StrengthSearch<'a> {
         }
         let mut candidates = vec![first];
         let full = Strength { marks_pure, ..full };
+        let needed = if is_reencoded { AMPLE_SCORE } else { DETECTED_SCORE };
         if first.strength.level < *PHOTO_LEVELS.start() {
             let level = *PHOTO_LEVELS.start();
-            candidates.push(self.rate(Strength { level, ..Strength::default() }));
+            candidates
+                .push(self.rate(Strength { level, ..Strength::default() }).tried_below(needed));
         }
         if first.strength.level < full.level || marks_pure {
-            candidates.push(self.rate(full));
+            candidates.push(self.rate(full).tried_below(needed));
         }
         if is_reencoded {
             candidates.extend(LOSSY_BOOSTS.map(|boost| self.rate(Strength { boost, ..full })));

@@ -52,9 +52,6 @@ const DOWNSCALED_SIDE: f64 = 800.0;
 const DOWNSCALED_JPEG_QUALITY: u8 = 60;
 /// The second attack crops to the central quarter, and compresses.
 const CROPPED_JPEG_QUALITY: u8 = 70;
-/// The power of a photo's fine band follows this share of a change of the level. That band is the
-/// least visible, and a blind trace names colluders by it. Tuned on 31 photos.
-const FINE_BAND_FADING: f32 = 0.4;
 /// The amplitudes of the pattern, the fine band and the low band in a graphic. Its traces rely on
 /// the reference, so the pattern, which aligns a blind trace, is weak.
 const GRAPHIC_AMPLITUDES: [f32; 3] = [0.35, 0.8, 0.8];
@@ -358,12 +355,8 @@ impl WatermarkSignal<'_> {
         let [pattern, fine, low] = match plan.graphic {
             Some(_) => GRAPHIC_AMPLITUDES,
             // Only the fingerprint names a recipient, so it fades more slowly than the pattern.
-            None => [
-                level * level * (1.0 - POWER_SHARE),
-                (1.0 - FINE_BAND_FADING * (1.0 - level)) * POWER_SHARE,
-                level * LOW_POWER_SHARE,
-            ]
-            .map(f32::sqrt),
+            None => [level * (1.0 - POWER_SHARE), POWER_SHARE, LOW_POWER_SHARE]
+                .map(|share| (level * share).sqrt()),
         };
         let pixels = izip!(&mut *fine_row, tile.row(y, pattern), fine_band.row(y, fine));
         vectorised(

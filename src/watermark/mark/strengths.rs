@@ -17,7 +17,7 @@ use crate::mark::visibility::{VisibilityMeter, gain_towards};
 /// rest is a margin for the prediction.
 const INVISIBLE_SCORE: f64 = 88.7;
 /// The same for a photo, whose true score is usually higher than its prediction.
-const INVISIBLE_PHOTO_SCORE: f64 = 87.7;
+const INVISIBLE_PHOTO_SCORE: f64 = 88.0;
 /// The same for a watermark that would be too weak otherwise.
 const FAINT_SCORE: f64 = 86.0;
 /// With a lower score, a copy gets a warning.
@@ -32,7 +32,7 @@ const GRAPHIC_LEVELS: RangeInclusive<f32> = 0.25..=4.0;
 /// The gains to try if a graphic cannot be read otherwise.
 const VISIBLE_GAINS: [f32; 2] = [2.0, 4.0];
 /// With this score in its trial, a graphic is also traced as a small part of a screenshot.
-const SMALL_LEAK_SCORE: f32 = 21.0;
+const SMALL_LEAK_SCORE: f32 = 17.0;
 /// A graphic gets a visible watermark only below this score, which still names a recipient.
 const READABLE_SCORE: f32 = 6.0;
 /// With a smaller share of pure pixels, it cannot help to mark them.
@@ -107,7 +107,8 @@ impl<'a> StrengthSearch<'a> {
             candidates.push(self.rate(full).tried_below(needed));
         }
         if is_reencoded {
-            candidates.extend(LOSSY_BOOSTS.map(|boost| self.rate(Strength { boost, ..full })));
+            let boosted = LOSSY_BOOSTS.map(|boost| self.rate(Strength { boost, ..full }));
+            candidates.extend(boosted.map(|candidate| candidate.tried_below(AMPLE_SCORE)));
         }
         candidates
     }
@@ -160,7 +161,7 @@ impl<'a> StrengthSearch<'a> {
             strength = Strength { boost: gain(1.0, 0.0), low_boost, ..strength };
         }
         self.signal.strength = strength;
-        Candidate { strength, score: self.meter.score(&mut self.signal), tried_below: AMPLE_SCORE }
+        Candidate { strength, score: self.meter.score(&mut self.signal), tried_below: 0.0 }
     }
 }
 

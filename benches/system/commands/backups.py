@@ -59,4 +59,5 @@ class Archive:
         size = f"{self.count:,} references"
         yield Case(Row("`backup restore`", CommandLine.name, size, HASH_AND_COPY), self.restore)
         for interface in (CommandLine.name, Http.name):
-            yield Case(Row("`backup create`", interface, size, HASH_AND_COPY), functools.partial(self.create, interface))
+            row = Row("`backup create`", interface, size, HASH_AND_COPY)
+            yield Case(row, functools.partial(self.create, interface))

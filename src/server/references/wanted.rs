@@ -114,7 +114,7 @@ impl MissingReferences {
             self.check_again(id);
         }
         self.erasures = erasures;
-        self.read_new_copies(ledger, index, held)?;
+        self.read_new_copies(ledger, index)?;
         for digest in self.unchecked.difference(held).copied().collect_vec() {
             let id = current_id(ledger, digest)?;
             self.unchecked.remove(&digest);
@@ -132,12 +132,7 @@ impl MissingReferences {
         self.unchecked.insert(id);
     }
 
-    fn read_new_copies(
-        &mut self,
-        ledger: &Ledger,
-        index: &ImageIndex,
-        held: &BTreeSet<Digest>,
-    ) -> Result<(), StoreError> {
+    fn read_new_copies(&mut self, ledger: &Ledger, index: &ImageIndex) -> Result<(), StoreError> {
         if index.head() == self.head {
             return Ok(());
         }
@@ -147,30 +142,21 @@ impl MissingReferences {
             positions = index.first_copies().collect();
         }
         for position in positions {
-            self.add_copy(ledger, &ledger.at(position)?, held)?;
+            self.add_copy(ledger, &ledger.at(position)?)?;
         }
         self.head = index.head();
         Ok(())
     }
 
-    fn add_copy(
-        &mut self,
-        ledger: &Ledger,
-        copy: &Record,
-        held: &BTreeSet<Digest>,
-    ) -> Result<(), StoreError> {
+    fn add_copy(&mut self, ledger: &Ledger, copy: &Record) -> Result<(), StoreError> {
         // A later copy may give the file of an old record its pixel digest, and so another id.
         if self.missing.contains(&copy.cover_sha256) {
             self.check_again(copy.cover_sha256);
         }
-        match copy.pixel_digest() {
-            // This copy proves that the reference is wanted.
-            Some(id) if copy.has_recipient() && !held.contains(&id) => {
-                Arc::make_mut(&mut self.missing).insert(id)
-            }
-            Some(id) => self.unchecked.insert(id),
-            None => self.unchecked.insert(current_id(ledger, copy.cover_sha256)?),
-        };
+        self.unchecked.insert(match copy.pixel_digest() {
+            Some(id) => id,
+            None => current_id(ledger, copy.cover_sha256)?,
+        });
         self.unchecked.extend(copy.parents().iter().map(|parent| parent.image));
         Ok(())
     }

@@ -31,7 +31,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rocksdb::properties::{LIVE_SST_FILES_SIZE, MIN_LOG_NUMBER_TO_KEEP, SIZE_ALL_MEM_TABLES};
+use rocksdb::properties::{
+    LIVE_SST_FILES_SIZE, MIN_LOG_NUMBER_TO_KEEP, NUM_RUNNING_COMPACTIONS, SIZE_ALL_MEM_TABLES,
+};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
     ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, LiveFile,
@@ -407,7 +409,10 @@ impl Store for RocksStore {
                 .db
                 .property_int_value("rocksdb.oldest-snapshot-sequence")
                 .map_err(store_error)?;
-            Ok(oldest.is_some_and(|oldest| oldest == 0 || oldest >= now))
+            // A compaction keeps the views that existed when it began.
+            let compactions =
+                self.db.property_int_value(NUM_RUNNING_COMPACTIONS).map_err(store_error)?;
+            Ok(oldest.is_some_and(|oldest| oldest == 0 || oldest >= now) && compactions == Some(0))
         };
         if !wait_for_readers(has_no_older_view)? {
             return Ok(false);

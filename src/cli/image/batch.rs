@@ -238,24 +238,20 @@ impl Batch {
             (path, messages, result)
         };
         let mut results = Vec::new();
-        for_each_in_order(
-            jobs.into_iter().enumerate(),
-            threads,
-            run_job,
-            |(path, messages, result)| {
-                messages.show();
-                match result {
-                    JobEnd::Finished(Processed::Done(done)) => results.push(done),
-                    JobEnd::Finished(Processed::Skipped { reason }) => self.skip(&path, reason),
-                    JobEnd::Failed(error) => self.fail(&path, &error),
-                    JobEnd::NotTried => self.leave_out(&path),
-                }
-                if let Some(bar) = progress {
-                    bar.set_message(path.escaped());
-                    bar.inc(1);
-                }
-            },
-        );
+        let turns = jobs.into_iter().enumerate();
+        for_each_in_order(turns, threads, run_job, |(path, messages, result)| {
+            messages.show();
+            match result {
+                JobEnd::Finished(Processed::Done(done)) => results.push(done),
+                JobEnd::Finished(Processed::Skipped { reason }) => self.skip(&path, reason),
+                JobEnd::Failed(error) => self.fail(&path, &error),
+                JobEnd::NotTried => self.leave_out(&path),
+            }
+            if let Some(bar) = progress {
+                bar.set_message(path.escaped());
+                bar.inc(1);
+            }
+        });
         progress.inspect(|bar| bar.finish_and_clear());
         results
     }

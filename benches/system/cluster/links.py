@@ -46,8 +46,8 @@ LINKS = {
 PHASES = ["idle", "crash", "freeze", "pauses", "limit"]
 ETCD_FLAGS = {
     "default": [],
-    # The fastest setting that holds no election in the phase `pauses`.
-    "steady": ["--heartbeat-interval=25", "--election-timeout=250"],
+    # With a timeout of 100 ms, it holds elections in the phase `pauses`.
+    "steady": ["--heartbeat-interval=15", "--election-timeout=150"],
     "tuned": ["--heartbeat-interval=10", "--election-timeout=50"],
 }
 NODES = 3

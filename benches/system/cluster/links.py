@@ -46,8 +46,8 @@ LINKS = {
 PHASES = ["idle", "crash", "freeze", "pauses", "limit"]
 ETCD_FLAGS = {
     "default": [],
-    # With a timeout of 100 ms, it holds elections in the phase `pauses`.
-    "steady": ["--heartbeat-interval=15", "--election-timeout=150"],
+    # With a timeout of 150 ms, it sometimes holds elections in the phase `pauses`.
+    "steady": ["--heartbeat-interval=20", "--election-timeout=200"],
     "tuned": ["--heartbeat-interval=10", "--election-timeout=50"],
 }
 NODES = 3

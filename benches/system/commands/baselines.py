@@ -25,8 +25,8 @@ def decode_jpeg(image: pathlib.Path) -> Timing:
     return timed("djpeg", "-outfile", os.devnull, image).timing
 
 
-def decode_folder(folder: pathlib.Path) -> Timing:
-    return sum(map(decode_jpeg, folder.iterdir()), Timing())
+def decode_directory(directory: pathlib.Path) -> Timing:
+    return sum(map(decode_jpeg, directory.iterdir()), Timing())
 
 
 def encode_jpeg(pixels: pathlib.Path) -> Timing:
@@ -95,7 +95,7 @@ def steghide_extract(cover: pathlib.Path) -> Timing:
 
 
 DECODE_JPEG = Baseline("decode JPEG", decode_jpeg)
-DECODE_FOLDER = Baseline("decode each JPEG", decode_folder)
+DECODE_DIRECTORY = Baseline("decode each JPEG", decode_directory)
 DECODE_PNG = Baseline("decode PNG", decode_png)
 JPEG_TO_JPEG = Baseline("JPEG to JPEG", recode_jpeg)
 JPEG_TO_JPEGS = Baseline(f"JPEG to JPEG, {LIST_RECIPIENTS} times", recode_jpeg_for_list)

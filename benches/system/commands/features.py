@@ -14,7 +14,7 @@ from PIL import Image
 
 import baselines
 from cases import Baseline, Case, Row, Sample
-from inputs import DEFAULT_COVER, FOLDER_IMAGES, Photo, leak_of
+from inputs import DEFAULT_COVER, VERSIONS, Photo, leak_of
 from interfaces import CommandLine, Http, Method, Reader, Trace, Workspace
 from timing import Timing, require
 
@@ -138,17 +138,17 @@ class Session:
         self.marked_copy()
         return self.trace(Trace(self.unrelated.file("jpg"), is_blind, has_match=False), "none")
 
-    def trace_folder(self) -> Sample:
-        """Searches a folder without a leak, among 20 originals. Over HTTP, each image is one request."""
+    def trace_directory(self) -> Sample:
+        """Searches a directory without a leak, among 20 originals. Over HTTP, each image is one request."""
         self.marked_copy()
         copies = self.workspace.new_path("copies")
         self.workspace.command("mark", self.photo.tiles(), f"--for={RECIPIENT}", f"--out={copies}/")
-        folder = self.unrelated.folder()
-        paths = list(folder.iterdir()) if isinstance(self.interface, Http) else [folder]
+        directory = self.unrelated.versions()
+        paths = list(directory.iterdir()) if isinstance(self.interface, Http) else [directory]
         outputs = [self.client.trace(Trace(path, has_match=False)) for path in paths]
         matches = [json.loads(line)["match"] for output in outputs for line in output.stdout.splitlines()]
-        require(matches == ["none"] * FOLDER_IMAGES, f"the matches are {matches}")
-        return Sample(sum((output.timing for output in outputs), Timing()), folder)
+        require(matches == ["none"] * VERSIONS, f"the matches are {matches}")
+        return Sample(sum((output.timing for output in outputs), Timing()), directory)
 
     def report(self) -> Sample:
         trace = Trace(leak_of(self.marked_copy()), original=self.photo.file("jpg"))
@@ -252,7 +252,7 @@ FEATURES = [
     Feature("trace that finds nothing", baselines.DECODE_JPEG, lambda it: it.trace_nothing(is_blind=False)),
     Feature("blind trace that finds nothing", baselines.DECODE_JPEG, lambda it: it.trace_nothing(is_blind=True)),
     Feature("report with the original", baselines.DECODE_JPEG, Session.report, LARGE),
-    Feature("trace of a folder", baselines.DECODE_FOLDER, Session.trace_folder),
+    Feature("trace of a directory", baselines.DECODE_DIRECTORY, Session.trace_directory),
     *embed_and_extract("JPEG", JPEG, baselines.STEGHIDE_EMBED, baselines.STEGHIDE_EXTRACT),
     Feature("map of changes", baselines.JPEG_TO_JPEG, Session.map_of_changes, LARGE, (Http,)),
     *embed_and_extract("JPEG, large secret", JPEG_LARGE_SECRET, baselines.JPEG_TO_JPEG, baselines.DECODE_JPEG, LARGE),

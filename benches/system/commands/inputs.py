@@ -17,7 +17,7 @@ JPEG_QUALITY = 90
 LEAK_CROP = 0.9
 LEAK_SCALE = 0.9
 LEAK_QUALITY = 75
-FOLDER_IMAGES = 5
+VERSIONS = 5
 # The tiles of one photo stand for 20 different originals.
 TILE_COLUMNS = 5
 TILE_ROWS = 4
@@ -55,11 +55,11 @@ class Photo:
             Image.open(self.file("jpg")).save(path, compress_level=1)
         return path
 
-    def folder(self) -> pathlib.Path:
-        """Returns a directory of `FOLDER_IMAGES` versions of the photo, each a few pixels narrower."""
+    def versions(self) -> pathlib.Path:
+        """Returns a directory of `VERSIONS` versions of the photo, each a few pixels narrower."""
         image = Image.open(self.file("jpg"))
-        boxes = [(3 * number, 0, image.width, image.height) for number in range(FOLDER_IMAGES)]
-        return save_parts(image, boxes, self.directory / f"{self.source.name}-{self.megapixels}-folder")
+        boxes = [(3 * number, 0, image.width, image.height) for number in range(VERSIONS)]
+        return save_parts(image, boxes, self.directory / f"{self.source.name}-{self.megapixels}-versions")
 
     def tiles(self) -> pathlib.Path:
         """Returns a directory of parts of the photo that do not overlap. They have the scale of `source`."""

@@ -250,24 +250,27 @@ class Trial:
             times_ms.append(await self.fail_leader(signal_number))
         self.record(phase, {"times_ms": times_ms, "median_ms": statistics.median(times_ms)})
 
-    async def pause_leader(self, length_s: float) -> int:
-        """Pauses the leader's radio once. Returns the number of new terms."""
-        term = await self.term()
+    async def pause_leader(self, length_s: float) -> None:
+        """Pauses the leader's radio once, and waits for any election that follows."""
         with self.network.off_the_air((await self.leader()).host):
             await asyncio.sleep(length_s)
         await asyncio.sleep(PAUSE_INTERVAL_S)
-        return await self.term() - term
 
     async def pauses(self):
         # Only the forwarder drops packets.
         if not self.network.is_slow:
             self.record("pauses", {"elections": None})
             return
-        self.record("pauses", {"elections": sum([await self.pause_leader(PAUSE_S) for _ in range(PAUSES)])})
+        term = await self.term()
+        for _ in range(PAUSES):
+            await self.pause_leader(PAUSE_S)
+        self.record("pauses", {"elections": await self.term() - term})
 
     async def rides_out(self, length_ms: int) -> bool:
+        term = await self.term()
         for _ in range(LIMIT_PAUSES):
-            if await self.pause_leader(length_ms / 1000):
+            await self.pause_leader(length_ms / 1000)
+            if await self.term() != term:
                 return False
         return True
 

@@ -236,8 +236,8 @@ pub trait Store: Reader + Send + Sync + 'static {
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()>;
 
     /// Rewrites the store's files without the values that were deleted or overwritten before this
-    /// call. Returns false if a running [`Self::view`] still needs them. A store without files has
-    /// nothing to do.
+    /// call. Returns false if a running [`Self::view`] still needs them, or if another compaction
+    /// is running. A store without files has nothing to do.
     fn compact(&self) -> Result<bool> {
         Ok(true)
     }

@@ -278,9 +278,9 @@ impl RocksStore {
         for column in Column::ALL.map(|column| self.column(column)) {
             self.db.compact_range_cf_opt(column, None::<&[u8]>, None::<&[u8]>, &options);
         }
-        // That has left the tables without newer keys in their range. For all keys at once, `Force`
-        // would rewrite the others again, and `ForceOptimized` can end at a range whose tables are
-        // all new.
+        // `Skip` keeps each table that no newer one overlaps, so rewrite those one by one. For all
+        // keys at once, `Force` would rewrite the new tables too, and `ForceOptimized` can stop at
+        // a range whose tables are all new.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         for table in self.db.live_files().map_err(store_error)? {
             let path = self.db.path().join(table.name.trim_start_matches('/'));

@@ -53,7 +53,7 @@ impl ExactMatch {
     }
 
     /// Returns true if a reference could add no name and withdraw none: this cluster has made the
-    /// file from an unmarked photo, and has read its watermark blind.
+    /// file from a photo with no earlier watermark on record, and has read its watermark blind.
     pub(super) fn is_settled(&self) -> bool {
         self.origin == Origin::ThisCluster
             && self.record.signal() == Some(Signal::TwoBands)

@@ -48,7 +48,7 @@ pub(crate) struct Candidate {
     pub strength: Strength,
     /// The predicted SSIMULACRA 2 score.
     score: f64,
-    /// It is tried only if no earlier one reaches this score in all checks.
+    /// It is tried only if no earlier one has a `safe_score` as high as this.
     pub tried_below: f32,
 }
 

@@ -35,6 +35,9 @@ struct ImageEntry {
     identity: u64,
     pdq: Option<PdqHash>,
     is_marked: bool,
+    /// See [`FirstCopy::sole_reference`]. A saved segment without this field is derived anew.
+    #[serde(deserialize_with = "Option::deserialize")]
+    sole_reference: Option<Digest>,
     /// The place of the image's first record in the segment.
     offset: u16,
 }
@@ -85,7 +88,10 @@ impl Segment {
             && known_images.insert(identity)
         {
             let is_marked = record.mark.is_some();
-            self.images.push(ImageEntry { identity, pdq: record.pdq, is_marked, offset });
+            let sole_reference =
+                if record.parents().is_empty() { record.pixel_digest() } else { None };
+            let pdq = record.pdq;
+            self.images.push(ImageEntry { identity, pdq, is_marked, sole_reference, offset });
             self.families.extend(record.parents().iter().map(|parent| member_of(parent.image)));
         }
         let is_erased = record.mark.as_ref().is_some_and(Watermark::has_erased_field);
@@ -139,6 +145,16 @@ pub struct NearImage {
     pub is_marked: bool,
 }
 
+/// The first copy of a marked image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FirstCopy {
+    /// See [`Ledger::at`].
+    pub position: u64,
+    /// The id of the only reference that a trace of this copy needs. `None` if the copy has parents
+    /// or no pixel digest, so that only the ledger can tell.
+    pub sole_reference: Option<Digest>,
+}
+
 /// The index at one moment. Later records do not change it. All lists are in the order of the
 /// chain, so the oldest entry comes first.
 #[derive(Debug, Clone, Default)]
@@ -163,11 +179,14 @@ impl ImageIndex {
         positions.filter(move |position| *position > records)
     }
 
-    /// Returns the position of the first copy of each marked image.
-    pub fn first_copies(&self) -> impl Iterator<Item = u64> {
+    /// Returns the first copy of each marked image.
+    pub fn first_copies(&self) -> impl Iterator<Item = FirstCopy> {
         self.segments.iter().flat_map(|segment| {
             let marked = segment.images.iter().filter(|image| image.is_marked);
-            marked.map(|image| segment.position(image.offset))
+            marked.map(|image| FirstCopy {
+                position: segment.position(image.offset),
+                sole_reference: image.sole_reference,
+            })
         })
     }
 
@@ -425,6 +444,26 @@ mod tests {
         let index = Indexer::default().update(&ledger).unwrap();
         assert_eq!(image_positions(&index), [1]);
         assert_eq!(index.watermark_ids().flatten().count(), 9);
+    }
+
+    #[test]
+    fn segment_that_lacks_the_references_is_derived_anew() {
+        let reference = Digest::sha256(b"pixels");
+        let mut records = copies("a", 0..4);
+        records[0].mark.as_mut().unwrap().pixel_digest = Some(reference);
+        let ledger = ledger_with(records);
+        let indexer = Indexer::default();
+        while indexer.step(&ledger).unwrap().is_continue() {}
+        let key = keys::index_segment(0, 1);
+        let saved = ledger.store.get(Column::Ledger, &key).unwrap().unwrap();
+        let mut old: serde_json::Value = serde_json::from_slice(&saved).unwrap();
+        old["images"][0].as_object_mut().unwrap().remove("sole_reference").unwrap();
+        let mut batch = Batch::default();
+        batch.put(Column::Ledger, key, old.to_string());
+        ledger.store.write(batch, WriteDurability::Synced).unwrap();
+        let index = Indexer::default().update(&ledger).unwrap();
+        let expected = FirstCopy { position: 1, sole_reference: Some(reference) };
+        assert_eq!(index.first_copies().collect_vec(), [expected]);
     }
 
     #[test]

@@ -87,8 +87,8 @@ fn recipients(ledger: &Ledger, id: Digest) -> Result<Recipients, StoreError> {
     Ok(Recipients::Erased)
 }
 
-/// Follows which of the wanted references a node lacks. It reads each record once, and asks the
-/// ledger about an image only if its reference is not on the disk.
+/// Follows which of the wanted references a node lacks. It reads each new record once, and asks
+/// the ledger about an image only if its reference is not on the disk.
 #[derive(Default)]
 pub(super) struct MissingReferences {
     /// The records up to this head have been read.
@@ -137,9 +137,18 @@ impl MissingReferences {
             return Ok(());
         }
         let mut positions = index.copies_after(self.head.records).collect_vec();
-        // After a start or a snapshot, one copy of each image is far less to read.
-        if positions.len() > index.first_copies().count() || !ledger.contains_head(self.head)? {
-            positions = index.first_copies().collect();
+        // After a start or a snapshot, the index spares most of the reading.
+        if self.head.records == 0
+            || positions.len() > index.first_copies().count()
+            || !ledger.contains_head(self.head)?
+        {
+            positions.clear();
+            for copy in index.first_copies() {
+                match copy.sole_reference {
+                    Some(id) => _ = self.unchecked.insert(id),
+                    None => positions.push(copy.position),
+                }
+            }
         }
         for position in positions {
             self.add_copy(ledger, &ledger.at(position)?)?;

@@ -33,10 +33,12 @@ impl Namesakes {
         let mut state = self.0.lock();
         state.catch_up(ledger)?;
         let addressed = state.recipients.get(&request.person().name).into_iter().flatten();
-        let mut found: Vec<Recipient> = addressed.map(|(_, it)| it.clone()).collect();
+        let mut wanted: Vec<Recipient> = addressed.map(|(_, it)| it.clone()).collect();
         drop(state);
-        if let Ok(plain) = request.name().parse() {
-            found.extend(recorded_spelling(ledger, &plain)?);
+        wanted.extend(request.name().parse().ok());
+        let mut found = Vec::new();
+        for recipient in &wanted {
+            found.extend(recorded_spelling(ledger, recipient)?);
         }
         found.retain(|recipient| request.selects(recipient));
         Ok(found)
@@ -45,30 +47,30 @@ impl Namesakes {
 
 impl State {
     fn catch_up(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
+        // A node that joins a cluster gets another chain.
+        if self.head.records == 0 || !ledger.contains_head(self.head)? {
+            *self = Self::default();
+            self.head = ledger.scan_names(&mut |_, names| self.add(names.recipient))?;
+        }
         let mut has_erasure = false;
         ledger.read(|view, state| {
-            let head_at = |position| record_at(view, state.generation, position).map(|it| it.0);
-            let known = self.head.records;
-            // A node that joins a cluster gets another chain.
-            if known > state.head.records || known > 0 && head_at(known)? != self.head {
-                *self = Self::default();
-            }
             for position in self.head.records + 1..=state.head.records {
                 let (head, record) = record_at(view, state.generation, position)?;
                 has_erasure |= record.erasure.is_some();
-                let recipient = record.mark.and_then(|mark| mark.recipient);
-                if let Some(recipient) = recipient.filter(|it| it.name() != it.as_str()) {
-                    let Person { name, address } = recipient.person();
-                    for key in [name].into_iter().chain(address) {
-                        let namesakes = self.recipients.entry(key).or_default();
-                        namesakes.insert(recipient.folded(), recipient.clone());
-                    }
-                }
+                self.add(record.mark.and_then(|mark| mark.recipient));
                 self.head = head;
             }
             Ok(())
         })?;
         if has_erasure { self.drop_erased(ledger) } else { Ok(()) }
+    }
+
+    fn add(&mut self, recipient: Option<Recipient>) {
+        let Some(recipient) = recipient.filter(|it| it.name() != it.as_str()) else { return };
+        let Person { name, address } = recipient.person();
+        for key in [name].into_iter().chain(address) {
+            self.recipients.entry(key).or_default().insert(recipient.folded(), recipient.clone());
+        }
     }
 
     fn drop_erased(&mut self, ledger: &Ledger) -> Result<(), StoreError> {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use serde::Deserialize;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::{Record, WatermarkId};
+use stegcluster_api::record::{Recipient, Record, Title, WatermarkId};
 use stegcluster_types::Digest;
 
 use super::chain::{self, ChainHead};
@@ -18,6 +19,17 @@ use crate::watermark_key::WatermarkKey;
 
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);
+
+/// The part of a [`Watermark`](stegcluster_api::record::Watermark) that can name a person. It is
+/// much faster to decode than a whole record.
+#[derive(Debug, Deserialize)]
+#[expect(missing_docs, reason = "`Watermark` describes the fields")]
+pub struct CopyNames {
+    pub id: WatermarkId,
+    #[serde(rename = "for")]
+    pub recipient: Option<Recipient>,
+    pub title: Option<Title>,
+}
 
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
@@ -67,6 +79,29 @@ impl Ledger {
                 Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
             Ok((records, state.head.records))
+        })
+    }
+
+    /// Calls `visit` with the record's id and the names of each marked copy, ordered by id. Returns
+    /// the head of the hash chain at that moment.
+    pub fn scan_names(
+        &self,
+        visit: &mut dyn FnMut(RecordId, CopyNames),
+    ) -> Result<ChainHead, StoreError> {
+        #[derive(Deserialize)]
+        struct NamesOfRecord {
+            id: RecordId,
+            mark: Option<CopyNames>,
+        }
+        self.read(|view, state| {
+            let from = keys::records(state.generation);
+            try_scan(view, Column::Ledger, &from, &range_end(&from), &mut |_, json| {
+                if let NamesOfRecord { id, mark: Some(names) } = decode("a record", json)? {
+                    visit(id, names);
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+            Ok(state.head)
         })
     }
 

@@ -25,7 +25,6 @@ mod tests;
 mod wal;
 
 use std::fs::File;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ use rocksdb::properties::{
 };
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
-    ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, LiveFile,
+    ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, LiveFile,
     LruCacheOptions, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
@@ -331,14 +330,15 @@ impl RocksStore {
     ) -> Result<()> {
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
-        let mode = IteratorMode::From(from, Direction::Forward);
-        for item in self.db.iterator_cf_opt(self.column(column), options, mode) {
-            let (key, value) = item.map_err(store_error)?;
-            if let ControlFlow::Break(()) = visit(&key, &value) {
+        let mut entries = self.db.raw_iterator_cf_opt(self.column(column), options);
+        entries.seek(from);
+        while let Some((key, value)) = entries.item() {
+            if visit(key, value).is_break() {
                 break;
             }
+            entries.next();
         }
-        Ok(())
+        entries.status().map_err(store_error)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests RocksDB's recovery, and that it behaves like the store in memory.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use openraft::StorageError;

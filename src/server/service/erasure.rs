@@ -7,11 +7,10 @@ use itertools::Itertools as _;
 use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
-use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::record::{
-    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Title, Watermark,
+    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Title,
 };
-use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::ledger::query::{CopyNames, Ledger};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_delivery::file_name::decode_encoded_word;
@@ -181,20 +180,11 @@ impl NameScan {
 
     fn run(&self, ledger: &Ledger) -> Result<Matches, StoreError> {
         let mut matches = Matches::default();
-        let mut after = None;
-        loop {
-            let (page, _) = ledger.page(after.as_ref(), RECORDS_PAGE_MAX)?;
-            let Some(last) = page.last() else { return Ok(matches) };
-            after = Some(last.id.clone());
-            for Record { id, mark, .. } in page {
-                if let Some(mark) = mark {
-                    self.examine(id, &mark, &mut matches);
-                }
-            }
-        }
+        ledger.scan_names(&mut |id, names| self.examine(id, &names, &mut matches))?;
+        Ok(matches)
     }
 
-    fn examine(&self, id: RecordId, mark: &Watermark, matches: &mut Matches) {
+    fn examine(&self, id: RecordId, mark: &CopyNames, matches: &mut Matches) {
         let owner = mark.recipient.as_ref().map(Recipient::person);
         let is_own = owner.as_ref() == Some(&self.person);
         if is_own {

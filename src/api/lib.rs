@@ -15,7 +15,6 @@ pub mod failover;
 pub mod filter;
 pub mod ident;
 pub mod keys;
-pub mod ledger_check;
 pub mod limits;
 pub mod machine;
 pub mod mail_address;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
+use stegcluster_analysis::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_api::codec::RecordsResponse;
-use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_platform::clock;
 
 use crate::netns::{in_netns, with_lan};

@@ -1,23 +1,14 @@
 //! The timeline of a failover, which the commands, the reports and the dashboard all show.
 //!
 //! Each node keeps a short [`NodeHistory`] on its own monotonic clock. An observer fetches the
-//! histories, and notes where each begins on its own clock. [`Timeline::of_election`] makes one
-//! timeline of them. No wall clock takes part, so the machines' clocks may differ by any amount.
-//!
-//! Read `history` first. `clocks` corrects what the network's delay has left uncertain, `build`
-//! selects what mattered, and `steps` words it.
+//! histories, and notes where each begins on its own clock. The crate `analysis` makes one
+//! [`Timeline`] of them. No wall clock takes part, so the machines' clocks may differ by any amount.
 
-mod build;
-mod clocks;
 mod history;
-mod steps;
-#[cfg(test)]
-mod tests;
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-pub use self::build::elections;
 pub use self::history::{
     AlignedHistory, Fact, MessageKind, NodeHistory, OBSERVATIONS_MAX, Observation, Side,
 };
@@ -95,32 +86,10 @@ pub struct Pause {
 }
 
 impl Pause {
-    fn length_ms(self) -> f64 {
+    /// Returns how long the pause lasted.
+    pub fn length_ms(self) -> f64 {
         self.to_ms - self.from_ms
     }
-}
-
-/// What went wrong with the old leader.
-#[derive(Debug, Clone, Copy)]
-struct Fault<'a> {
-    node: &'a NodeName,
-    cause: Cause,
-    /// Milliseconds on the observer's clock.
-    at_ms: f64,
-}
-
-/// The kind of a [`Fault`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    Crash,
-    /// A graceful shutdown.
-    Stop,
-    Freeze,
-    Isolation,
-    /// A leadership transfer, which is no failure.
-    Transfer,
-    /// The node stopped responding, and nobody knows why.
-    Silence,
 }
 
 /// One thing that happened.

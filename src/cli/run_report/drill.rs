@@ -250,9 +250,8 @@ fn checks(report: &DrillReport) -> Html {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::failover::{
-        AlignedHistory, Fact, NodeHistory, Observation, Timeline, Times,
-    };
+    use stegcluster_analysis::timeline::with_probe;
+    use stegcluster_api::failover::{AlignedHistory, Fact, NodeHistory, Observation, Times};
     use stegcluster_ops::drill::report::{DrillConfig, DrillSummary};
     use stegcluster_ops::drill::timeline::times;
     use stegcluster_ops::drill::{DrillPlan, FaultKind};
@@ -277,7 +276,7 @@ mod tests {
         ];
         let history = NodeHistory { node, process: 1, now_ms: 0.0, observations };
         let mut timeline =
-            Timeline::with_probe(1, &[AlignedHistory::new(history, 0.0, 0.0)], &[30.0]).unwrap();
+            with_probe(1, &[AlignedHistory::new(history, 0.0, 0.0)], &[30.0]).unwrap();
         timeline.times =
             Times { elected_ms: elect_ms, caught_up_ms: Some(1234.0), ..timeline.times };
         let measurement = Measurement(Some(timeline));

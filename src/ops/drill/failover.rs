@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use stegcluster_analysis::timeline::with_probe;
 use stegcluster_api::admin::{FailRequest, FaultAction, TransferRequest};
 use stegcluster_api::cluster::{ClusterStatus, Role};
 use stegcluster_api::failover::Timeline;
@@ -285,7 +286,7 @@ impl Drill<'_> {
             let senders = self.collector.collect(&self.client, old_term);
             unheard.retain(|node| !senders.contains(node));
             self.leaders.record_histories(self.collector.histories());
-            timeline = Timeline::with_probe(old_term, self.collector.histories(), &acks_ms);
+            timeline = with_probe(old_term, self.collector.histories(), &acks_ms);
             let has_return = timeline.as_ref()?.times.caught_up_ms.is_some();
             (unheard.is_empty() && (has_return || recovery != Recovery::Complete)).then_some(())
         });

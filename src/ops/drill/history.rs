@@ -7,8 +7,8 @@ use itertools::Itertools as _;
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom as _;
 use serde::Serialize;
+use stegcluster_analysis::ledger_check::AckedWrite;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::ledger_check::AckedWrite;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::Digest;
 

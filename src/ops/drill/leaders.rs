@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use stegcluster_analysis::timeline::elections;
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_api::failover::{AlignedHistory, elections};
+use stegcluster_api::failover::AlignedHistory;
 
 /// The leaders that nodes have reported for each term.
 #[derive(Debug, Default)]

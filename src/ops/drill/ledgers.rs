@@ -1,7 +1,7 @@
 //! Reads the drill's records from every node.
 
+use stegcluster_analysis::ledger_check::LedgerDump;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::ledger_check::LedgerDump;
 
 use crate::client::{Client, Server, TestRun};
 

@@ -32,8 +32,8 @@ use self::report::{DrillConfig, DrillSummary};
 use self::timeline::{IterationReport, Quantiles};
 use self::workload::Workload;
 
+use stegcluster_analysis::ledger_check::{self, LedgerCheck, LedgerDump};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_api::ledger_check::{self, LedgerCheck, LedgerDump};
 use stegcluster_platform::clock::{self, millis};
 
 use crate::client::{ClientError, Interrupt, RetryPolicy, Servers, StopSignal};

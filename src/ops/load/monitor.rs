@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use stegcluster_analysis::timeline::of_election;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::failover::Timeline;
 use stegcluster_config::nodes::Endpoint;
@@ -237,7 +238,7 @@ fn add_timelines(
     collector.collect(client, first_term);
     for change in &mut monitor.lock().changes[pending.clone()] {
         change.timeline =
-            Timeline::of_election(change.term, collector.histories()).or(change.timeline.take());
+            of_election(change.term, collector.histories()).or(change.timeline.take());
     }
     pending.end
 }

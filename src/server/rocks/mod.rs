@@ -35,8 +35,8 @@ use rocksdb::properties::{
 };
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
-    ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, LiveFile,
-    LruCacheOptions, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, LiveFile, LruCacheOptions, Options,
+    ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
 pub(crate) use self::file_watch::require as require_file;

@@ -7,9 +7,7 @@ use itertools::Itertools as _;
 use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
-use stegcluster_api::record::{
-    Erasure, NameSearch, Occurrence, Person, Recipient, Record, Title,
-};
+use stegcluster_api::record::{Erasure, NameSearch, Occurrence, Person, Recipient, Record, Title};
 use stegcluster_cluster::ledger::query::{CopyNames, Ledger};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use stegcluster_api::failover::{AlignedHistory, Timeline, elections};
+use stegcluster_analysis::timeline::{elections, of_election};
+use stegcluster_api::failover::{AlignedHistory, Timeline};
 use tokio::sync::oneshot;
 
 use super::Service;
@@ -19,6 +20,6 @@ impl Service {
         self.deps().histories.try_send(request).map_err(|_| AdminError::Busy)?;
         let histories = response.await.map_err(|_| AdminError::Stopped)?;
         let mut terms = elections(&histories).into_keys().rev();
-        Ok(terms.find_map(|term| Some((term, Timeline::of_election(term, &histories)?))))
+        Ok(terms.find_map(|term| Some((term, of_election(term, &histories)?))))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use stegcluster_analysis::timeline::{of_election, with_probe};
 use stegcluster_api::failover::{AlignedHistory, ArrowKind, Timeline, Times};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::traffic::RpcKind;
@@ -196,7 +197,7 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault) {
     let is_near = |ms: Option<f64>, true_ms: f64, tolerance_ms| {
         ms.is_some_and(|ms| (ms - true_ms).abs() <= tolerance_ms)
     };
-    let timeline = |histories| Timeline::with_probe(old_term.0, histories, &acks_ms).unwrap();
+    let timeline = |histories| with_probe(old_term.0, histories, &acks_ms).unwrap();
 
     let exact = histories(cluster, began, 0.0);
     let measured = timeline(&exact);
@@ -213,7 +214,7 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault) {
     check_arrows(&measured, &sent, &fault);
 
     // Without a probe, the pause lasts until the first commit.
-    let found = Timeline::of_election(truth.term, &exact).unwrap();
+    let found = of_election(truth.term, &exact).unwrap();
     let context = format!("{fault:?}: {truth:?}, {found:?}");
     let since_fault = |ms: Option<f64>| ms.map(|ms| ms + found.origin_ms);
     assert!(
@@ -231,7 +232,7 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault) {
 
     for error_ms in [-30.0, 30.0] {
         let misplaced = histories(cluster, began, error_ms);
-        let timeline = Timeline::of_election(truth.term, &misplaced).unwrap();
+        let timeline = of_election(truth.term, &misplaced).unwrap();
         assert!(is_near(timeline.times.elected_ms, elected_ms.unwrap(), 1e-6), "{timeline:?}");
         check_arrows(&timeline, &sent, &fault);
         let step_ms =
@@ -287,7 +288,7 @@ fn timeline_begins_at_the_crash_and_not_when_the_followers_learn_of_it() {
         let fault = Fault::Kill(leader);
         fault.begin(&cluster).await;
         let truth = watch(&cluster, &fault, leader, old_term, began).await;
-        let timeline = Timeline::of_election(truth.term, &histories(&cluster, began, 0.0));
+        let timeline = of_election(truth.term, &histories(&cluster, began, 0.0));
         let elected_ms = timeline.unwrap().times.elected_ms.unwrap();
         // The followers only estimate the delay.
         let tolerance_ms = TOLERANCE_MS + ONE_WAY_MS as f64 / 20.0;

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stegcluster_analysis::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_types::Digest;

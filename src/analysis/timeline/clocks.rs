@@ -7,8 +7,10 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use super::history::{AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side};
-use crate::ident::NodeName;
+use stegcluster_api::failover::{
+    AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side,
+};
+use stegcluster_api::ident::NodeName;
 
 /// What happened longer than this before an election did not cause it.
 pub(super) const CAUSE_AGE_MS_MAX: f64 = 10_000.0;

@@ -1,7 +1,9 @@
 //! Words each step of a failover for a reader who is learning Raft.
 
-use super::{Cause, Fault, Step, format_ms};
-use crate::ident::{NodeName, counted};
+use stegcluster_api::failover::{Step, format_ms};
+use stegcluster_api::ident::{NodeName, counted};
+
+use super::{Cause, Fault};
 
 /// A step before it is worded.
 #[derive(Debug, Clone, Copy)]

@@ -3,9 +3,8 @@
 
 use std::collections::HashMap;
 
+use stegcluster_api::ident::RecordId;
 use stegcluster_types::Digest;
-
-use crate::ident::RecordId;
 
 /// How many examples of each kind the report lists. The rest are only counted.
 const EXAMPLES_MAX: u64 = 5;

@@ -1,17 +1,19 @@
 //! Selects what mattered in a failover, and makes the timeline of it. Begin with
-//! [`Timeline::of_election`].
+//! [`of_election`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::clocks::{self, CAUSE_AGE_MS_MAX, Exchange, Merged, Sighting};
-use super::history::{AlignedHistory, Fact, MessageKind};
-use super::steps::Happening;
-use super::{
-    Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Pause, PauseSource, Span, Timeline, Times,
+use stegcluster_api::admin::FaultAction;
+use stegcluster_api::failover::{
+    AlignedHistory, Arrow, ArrowKind, Fact, Lane, LaneState, MessageKind, Pause, PauseSource, Span,
+    Timeline, Times,
 };
-use crate::admin::FaultAction;
-use crate::ident::NodeName;
+use stegcluster_api::ident::NodeName;
+
+use super::clocks::{self, CAUSE_AGE_MS_MAX, Exchange, Merged, Sighting};
+use super::steps::Happening;
+use super::{Cause, Fault};
 
 /// A node remembers only its last start. Without a probe, a later one than this after the fault may
 /// not have been its first.
@@ -35,36 +37,34 @@ pub fn elections(histories: &[AlignedHistory]) -> BTreeMap<u64, &NodeName> {
     leaders.collect()
 }
 
-impl Timeline {
-    /// Returns the timeline of the election of `term`. Returns `None` if the nodes know of no
-    /// earlier leader, or of nothing that happened to it. A node that has restarted may have
-    /// several `histories`.
-    pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
-        let (&old_term, _) = elections(histories).range(..term).next_back()?;
-        let mut draft = Draft::new(histories, &(old_term..=term))?;
-        let fault = draft.find_fault()?;
-        let latest_ms = fault.at_ms + RETURN_MS_MAX;
-        if draft.restart_ms(fault).is_some_and(|at_ms| at_ms > latest_ms) {
-            draft.merged.starts.retain(|(node, _)| *node != fault.node);
-            draft.merged.sightings.retain(|it| it.node != fault.node);
-        }
-        Some(draft.finish(fault, None))
+/// Returns the timeline of the election of `term`. Returns `None` if the nodes know of no
+/// earlier leader, or of nothing that happened to it. A node that has restarted may have
+/// several `histories`.
+pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Timeline> {
+    let (&old_term, _) = elections(histories).range(..term).next_back()?;
+    let mut draft = Draft::new(histories, &(old_term..=term))?;
+    let fault = draft.find_fault()?;
+    let latest_ms = fault.at_ms + RETURN_MS_MAX;
+    if draft.restart_ms(fault).is_some_and(|at_ms| at_ms > latest_ms) {
+        draft.merged.starts.retain(|(node, _)| *node != fault.node);
+        draft.merged.sightings.retain(|it| it.node != fault.node);
     }
+    Some(draft.finish(fault, None))
+}
 
-    /// Like [`Self::of_election`], for all elections after `old_term`, and with the pause that a
-    /// probe has seen.
-    ///
-    /// `acks_ms` says when each write of the probe was acknowledged, on the observer's clock, from
-    /// before the fault on. It is empty if writes did not resume.
-    pub fn with_probe(
-        old_term: u64,
-        histories: &[AlignedHistory],
-        acks_ms: &[f64],
-    ) -> Option<Self> {
-        let draft = Draft::new(histories, &(old_term..=u64::MAX))?;
-        let fault = draft.find_fault()?;
-        Some(draft.finish(fault, Some(acks_ms)))
-    }
+/// Like [`of_election`], for all elections after `old_term`, and with the pause that a
+/// probe has seen.
+///
+/// `acks_ms` says when each write of the probe was acknowledged, on the observer's clock, from
+/// before the fault on. It is empty if writes did not resume.
+pub fn with_probe(
+    old_term: u64,
+    histories: &[AlignedHistory],
+    acks_ms: &[f64],
+) -> Option<Timeline> {
+    let draft = Draft::new(histories, &(old_term..=u64::MAX))?;
+    let fault = draft.find_fault()?;
+    Some(draft.finish(fault, Some(acks_ms)))
 }
 
 /// An election that a node has won.

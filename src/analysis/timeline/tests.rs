@@ -1,7 +1,9 @@
 //! Tests the timeline on histories that are made by hand.
 
+use stegcluster_api::admin::FaultAction;
+use stegcluster_api::failover::*;
+
 use super::*;
-use crate::admin::FaultAction;
 
 const HOUR_MS: f64 = 3_600_000.0;
 
@@ -60,7 +62,7 @@ fn crash(n2_error_ms: f64, n3_error_ms: f64) -> Vec<AlignedHistory> {
 }
 
 fn timeline(histories: &[AlignedHistory], acks_ms: &[f64]) -> Timeline {
-    Timeline::with_probe(1, histories, acks_ms).unwrap()
+    with_probe(1, histories, acks_ms).unwrap()
 }
 
 /// Adds a fact of term 1 to a `history`, at a time on the observer's clock.
@@ -90,7 +92,7 @@ fn assert_elected(histories: &[AlignedHistory], expected_ms: f64) {
             history.started_ms += error_ms;
             history.error_ms_max = f64::abs(error_ms);
         }
-        let watched = Timeline::of_election(2, &histories).unwrap();
+        let watched = of_election(2, &histories).unwrap();
         for timeline in [watched, timeline(&histories, &[98.0, 116.0, 120.0, 160.0])] {
             let elected_ms = timeline.times.elected_ms.unwrap();
             assert!((elected_ms - expected_ms).abs() < 1e-6, "{errors_ms:?}: {timeline:#?}");
@@ -227,24 +229,24 @@ fn one_slow_clock_reading_does_not_change_the_time_of_the_election() {
 #[test]
 fn nodes_alone_tell_when_and_why_a_leader_failed() {
     let mut histories = crash(0.0, 0.0);
-    let timeline = Timeline::of_election(2, &histories).unwrap();
+    let timeline = of_election(2, &histories).unwrap();
     assert_eq!((timeline.origin_ms, labels(&timeline)[0]), (100.0, "n1 crashes"));
     assert_eq!((timeline.times.elected_ms, timeline.times.pause_ms), (Some(10.0), Some(14.0)));
-    assert_eq!(Timeline::of_election(1, &histories), None);
+    assert_eq!(of_election(1, &histories), None);
 
     let isolate = Fact::Fault { node: name("n1"), action: FaultAction::Isolate };
     let mut own = vec![(10.0, 1, isolate.clone()), (20.0, 1, Fact::Restored)];
     histories[0] = history("n1", 0.0, 0.0, own.clone());
-    assert_eq!(labels(&Timeline::of_election(2, &histories).unwrap())[0], "n1 crashes");
+    assert_eq!(labels(&of_election(2, &histories).unwrap())[0], "n1 crashes");
     own.push((90.0, 1, isolate));
     histories[0] = history("n1", 0.0, 0.0, own);
-    let timeline = Timeline::of_election(2, &histories).unwrap();
+    let timeline = of_election(2, &histories).unwrap();
     assert_eq!((timeline.origin_ms, labels(&timeline)[0]), (90.0, "n1 is isolated"));
 }
 
 #[test]
 fn what_happened_long_before_or_after_changes_no_time() {
-    let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap().times;
+    let expected = of_election(2, &crash(0.0, 0.0)).unwrap().times;
     let mut histories = crash(0.0, 0.0);
     // The clocks have drifted by 180 ms since this poll.
     add(
@@ -257,7 +259,7 @@ fn what_happened_long_before_or_after_changes_no_time() {
         -HOUR_MS / 2.0 + 180.0,
         message(MessageKind::SuspicionPoll, Side::Sender, "n2", 2.0),
     );
-    assert_eq!(Timeline::of_election(2, &histories).unwrap().times, expected);
+    assert_eq!(of_election(2, &histories).unwrap().times, expected);
 
     histories[0] = history(
         "n1",
@@ -265,13 +267,10 @@ fn what_happened_long_before_or_after_changes_no_time() {
         0.0,
         vec![(-HOUR_MS / 2.0, 1, Fact::Fault { node: name("n1"), action: FaultAction::Term })],
     );
-    assert_eq!(Timeline::of_election(2, &histories).unwrap().times.elected_ms, expected.elected_ms);
+    assert_eq!(of_election(2, &histories).unwrap().times.elected_ms, expected.elected_ms);
 
     histories[0] = history("n1", HOUR_MS, 0.0, vec![(HOUR_MS + 50.0, 2, Fact::CaughtUp)]);
-    assert_eq!(
-        Timeline::of_election(2, &histories).unwrap().times,
-        Times { caught_up_ms: None, ..expected }
-    );
+    assert_eq!(of_election(2, &histories).unwrap().times, Times { caught_up_ms: None, ..expected });
 }
 
 #[test]
@@ -280,17 +279,17 @@ fn later_fault_of_the_old_leader_adds_no_step() {
         let observation = Observation { at_ms: at_ms - history.started_ms, term: 2, fact };
         history.history.observations.push(observation);
     };
-    let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap();
+    let expected = of_election(2, &crash(0.0, 0.0)).unwrap();
     let mut histories = crash(0.0, 0.0);
     push(&mut histories[0], 4000.0, Fact::Restored);
     push(&mut histories[0], 5000.0, injected(FaultAction::Isolate));
     push(&mut histories[0], 6000.0, Fact::Restored);
-    assert_eq!(Timeline::of_election(2, &histories).unwrap(), expected);
+    assert_eq!(of_election(2, &histories).unwrap(), expected);
 
     // The second crash has taken the history of the first return with it.
     push(&mut histories[1], 7000.0, injected(FaultAction::Crash));
     histories[0] = history("n1", 7100.0, 0.0, vec![(7200.0, 2, Fact::CaughtUp)]);
-    let timeline = Timeline::of_election(2, &histories).unwrap();
+    let timeline = of_election(2, &histories).unwrap();
     assert_eq!(timeline.times, Times { caught_up_ms: None, ..expected.times });
     assert_eq!(labels(&timeline).last(), Some(&"n2 commits its first entry"));
 }
@@ -319,7 +318,7 @@ fn late_response_shortens_neither_the_pause_nor_the_election() {
 
 #[test]
 fn times_that_nobody_has_seen_stay_unknown() {
-    assert_eq!(Timeline::with_probe(1, &[], &[98.0]), None);
+    assert_eq!(with_probe(1, &[], &[98.0]), None);
     // A node that stops catches up with its successor before it exits.
     let mut histories = stop();
     histories[0] = history("n1", 0.0, 0.0, vec![(115.0, 2, Fact::CaughtUp)]);
@@ -341,7 +340,7 @@ fn old_history_of_the_winner_does_not_date_the_fault() {
     let mut histories = crash(0.0, 0.0);
     // The observer has n2's history only from before the crash, with a false alarm at 50 ms.
     histories[1].history.observations.truncate(2);
-    assert_eq!(Timeline::with_probe(1, &histories, &[]), None);
+    assert_eq!(with_probe(1, &histories, &[]), None);
     add(&mut histories[2], 100.0, Fact::Fault { node: name("n1"), action: FaultAction::Crash });
     assert!((timeline(&histories, &[]).origin_ms - 100.0).abs() < 0.001);
 }

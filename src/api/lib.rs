@@ -6,7 +6,6 @@
 #![warn(missing_docs)]
 
 pub mod admin;
-pub mod advice;
 pub mod backup;
 pub mod cluster;
 pub mod codec;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use stegcluster_api::advice::Runner;
 use stegcluster_config::ledger::choice::{self, Choice, NoChoice, Purpose, Reason};
 use stegcluster_config::ledger::{Situation, WayBack};
 use stegcluster_config::resolve;
 use stegcluster_config::{Layer, Source};
 use stegcluster_ops::discovery::Cluster;
+use stegcluster_platform::step::Runner;
 
 use crate::flags::environment;
 use crate::output;

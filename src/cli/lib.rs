@@ -36,8 +36,8 @@ use clap::parser::ValueSource;
 use clap::{
     Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
-use stegcluster_api::advice::Runner;
 use stegcluster_imaging::subprocess;
+use stegcluster_platform::step::Runner;
 
 use self::admin::{healthcheck, members, recover, start_over, transfer_leader};
 use self::flags::servers::ServersArgs;
@@ -132,6 +132,7 @@ fn version() -> String {
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
     stegcluster_platform::executable::restore_name();
+    stegcluster_advice::install();
     if let Some(code) = subprocess::run_if_child() {
         return code;
     }

@@ -11,7 +11,6 @@ use itertools::Itertools as _;
 use rustix::io::Errno;
 use rustix::process::{Signal, geteuid, kill_process, test_kill_process};
 use serde::Serialize;
-use stegcluster_api::advice::{NodeRef, PACKAGE_HOME, Runner, Step};
 use stegcluster_api::cluster::{NodeStatus, split_addr};
 use stegcluster_config::datadir::DataDir;
 use stegcluster_config::ledger::choice::{Choice, NoChoice, Purpose, Reason};
@@ -19,6 +18,7 @@ use stegcluster_config::ledger::{LedgerNode, Situation};
 use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
+use stegcluster_platform::step::{NodeRef, PACKAGE_HOME, Runner, Step};
 
 use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;

@@ -12,11 +12,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_api::machine::OUTDATED;
+use stegcluster_config::datadir::OUTDATED;
 use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_platform::step::{NodeRef, Step};
 use tokio::sync::watch;
 
 use crate::view::{RaftConfig, VOTERS_MAX};

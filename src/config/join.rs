@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use itertools::Itertools as _;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{is_loopback_host, wrong_id};
+use stegcluster_api::machine::is_loopback_host;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::{self, are_own, is_neighbour, source_for};
 
@@ -228,6 +228,11 @@ fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String>
         Err(_) => return Some(split_addr(&saved.advertise).0),
     };
     Some(ip.to_string())
+}
+
+/// Returns what to say to a node that runs on the machine of `listed`, under another name.
+pub fn wrong_id(listed: &NodeName) -> String {
+    format!("this machine has the address of {listed}; start its node with --id {listed}")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use stegcluster_api::advice::{Runner, Step};
+use stegcluster_platform::step::{Runner, Step};
 
 use crate::datadir::BOOTSTRAP_FILE;
 use crate::error::ConfigError;

@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, PACKAGE_CONFIG, PACKAGE_HOME, Runner};
 use stegcluster_api::ident::NodeName;
-
 use stegcluster_platform::local_node::LocalNode;
+use stegcluster_platform::step::{NodeRef, PACKAGE_CONFIG, PACKAGE_HOME, Runner};
 use stegcluster_platform::text_file;
 
 use crate::layer::Layer;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{OUTDATED, OUTDATED_ADVICE};
 use stegcluster_api::shell_word;
+use stegcluster_platform::step::{NodeRef, Runner, Step};
 
+use crate::datadir::OUTDATED;
 use crate::error::{ConfigError, Mismatch};
 use crate::layer::Layer;
 use crate::ledger::WayBack;
@@ -131,7 +131,7 @@ impl Refusal {
                 original.display(),
             )),
             Self::Outdated { id } => {
-                Refused(format!("the data of {id} {OUTDATED}; {OUTDATED_ADVICE}"))
+                Refused(format!("the data of {id} {OUTDATED}; {}", word(Step::ReplaceOldData)))
             }
         }
     }

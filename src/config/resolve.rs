@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{PACKAGE_CONFIG, Runner};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
+use stegcluster_platform::step::{PACKAGE_CONFIG, Runner};
 
 use crate::defaults;
 use crate::error::{Mismatch, Result, Source};

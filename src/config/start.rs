@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::step::NodeRef;
 
 use crate::error::Mismatch;
 use crate::ledger::WayBack;
@@ -334,13 +334,12 @@ fn check_not_a_copy(id: &NodeName, stored: &Stored) -> Result<()> {
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use std::fs;
+    use std::path::PathBuf;
 
     use serde_json::json;
+    use stegcluster_api::ident::ClusterUuid;
     use stegcluster_platform::auth::{ClusterSecret, Invitation, InvitationId};
     use uuid::Uuid;
-
-    use std::path::PathBuf;
-    use stegcluster_api::ident::ClusterUuid;
 
     use crate::datadir::{
         BOOTSTRAP_FILE, DataDir, IDENTITY_FILE, Identity, SETTINGS_COPY_FILE, SETTINGS_FILE,
@@ -372,6 +371,7 @@ mod tests {
 
     impl Home {
         fn new() -> Self {
+            stegcluster_advice::install();
             Self(tempfile::tempdir().unwrap())
         }
 

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use stegcluster_api::advice::NodeRef;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 use stegcluster_platform::draft::real_path;
+use stegcluster_platform::step::NodeRef;
 
 use crate::datadir::{
     BOOTSTRAP_FILE, DURABLE_SEQ_FILE, DataDir, DataDirError, Identity, SECRET_FILE, load_json,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Runner};
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::step::{NodeRef, Runner};
 
 use crate::ledger::KnownLedger;
 use crate::ledger::current::Current;

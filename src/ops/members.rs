@@ -6,7 +6,6 @@ use itertools::Itertools as _;
 use stegcluster_api::admin::{
     AdminResponse, InviteRequest, MembersAction, MembersRequest, TransferRequest, member_runs,
 };
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, NodeMode, NodeReport, NodeStatus, Role, split_addr,
 };
@@ -15,6 +14,7 @@ use stegcluster_api::limits::VOTERS_MAX;
 use stegcluster_api::machine::{is_loopback, is_loopback_host};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::step::{NodeRef, Step};
 use stegcluster_types::Digest;
 
 use crate::client::{Client, ClientError, RetryPolicy, Server};

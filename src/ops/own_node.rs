@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use stegcluster_api::advice::{Runner, Step};
 use stegcluster_config::Package;
 use stegcluster_config::ledger::WayBack;
 use stegcluster_config::ledger::choice::Choice;
 use stegcluster_platform::local_node::LocalNode;
 use stegcluster_platform::net::own_address;
+use stegcluster_platform::step::{Runner, Step};
 
 /// The state of a user's node that does not respond.
 #[derive(Debug, Clone, PartialEq)]

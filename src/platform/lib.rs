@@ -16,6 +16,7 @@ pub mod observe;
 pub mod rt;
 #[cfg(feature = "simulation")]
 pub mod sim;
+pub mod step;
 pub mod text_file;
 
 /// True if this build has a simulated network and disk. Such a binary must not serve.

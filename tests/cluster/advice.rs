@@ -3,8 +3,8 @@
 use std::fs;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::PACKAGE_CONFIG;
 use stegcluster_api::shell_word;
+use stegcluster_platform::step::PACKAGE_CONFIG;
 
 use crate::machines::{FOUNDERS, Machines, commands_in, on_machines};
 use crate::service::Services;

@@ -140,7 +140,7 @@ fn one_module_words_the_advice_about_starting_and_admitting_nodes() {
     let mut errors = Vec::new();
     for file in files("src", &[".rs"]) {
         let path = name(&file);
-        if path == "src/api/advice.rs" || IGNORED_PATHS.iter().any(|part| path.contains(part)) {
+        if path == "src/advice/steps.rs" || IGNORED_PATHS.iter().any(|part| path.contains(part)) {
             continue;
         }
         let texts = texts(&path, &std::fs::read_to_string(file).unwrap());

@@ -8,7 +8,6 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use serde_json::json;
-use stegcluster_api::advice::{NodeRef, Runner};
 use stegcluster_api::ident::ClusterUuid;
 use stegcluster_config::Package;
 use stegcluster_config::datadir::{DataDir, Identity};
@@ -17,12 +16,14 @@ use stegcluster_config::ledger::current::{Current, Occasion};
 use stegcluster_config::ledger::{DirContent, KnownLedger, LedgerNode, ServerSource, Situation};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::local_node::LocalNode;
+use stegcluster_platform::step::{NodeRef, Runner};
 use uuid::Uuid;
 
 const PURPOSES: [Purpose; 4] = [Purpose::Ledger, Purpose::Failover, Purpose::Stop, Purpose::Files];
 const PACKAGE_DIR: &str = "/var/lib/stegcluster/n1";
 
 fn id(number: u128) -> ClusterUuid {
+    stegcluster_advice::install();
     ClusterUuid(Uuid::from_u128(number))
 }
 

@@ -210,6 +210,7 @@ impl Home {
 /// Returns the decisions for all [`STATES`] and [`STARTS`]. Starts with the same decision share a
 /// line.
 fn transcript(data_dir: &'static str) -> String {
+    stegcluster_advice::install();
     let mut text = String::new();
     for (state, create) in STATES {
         let home = Home { dir: TempDir::new().unwrap().into(), data_dir };

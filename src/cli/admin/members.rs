@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
-use stegcluster_api::advice::{Runner, Step};
 use stegcluster_api::ident::NodeName;
 use stegcluster_config::ledger::choice::Purpose;
 use stegcluster_ops::members::{ChangeError, MemberChange, NewNode, Progress};
 use stegcluster_platform::clock;
+use stegcluster_platform::step::{Runner, Step};
 
 use super::install_line::Program;
 use super::serve_line::{JoinTicket, join_command, start_advice};

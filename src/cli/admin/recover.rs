@@ -9,7 +9,6 @@ use anyhow::{bail, ensure};
 use console::Term;
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::view::{Member, majority};
@@ -20,6 +19,7 @@ use stegcluster_config::ledger::{KnownLedger, LedgerNode};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::step::{NodeRef, Step};
 use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_corruption};
 
 use super::start_over::package_advice;

@@ -4,7 +4,6 @@ use std::net::Ipv6Addr;
 
 use anyhow::{Context as _, Result};
 use itertools::Itertools as _;
-use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::is_loopback;
@@ -15,6 +14,7 @@ use stegcluster_config::resolve::CLUSTER_DEFAULT;
 use stegcluster_ops::health;
 use stegcluster_ops::members::{NewNode, find_node};
 use stegcluster_platform::auth::Invitation;
+use stegcluster_platform::step::Step;
 
 use super::install_line::{self, Program};
 

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_config::Package;
 use stegcluster_config::datadir::{self, DataDir};
 use stegcluster_config::ledger::WayBack;
@@ -15,6 +14,7 @@ use stegcluster_config::ledger::choice::Reason;
 use stegcluster_config::ledger::current::Current;
 use stegcluster_config::stored::{default_nodes, inspect};
 use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_platform::step::{NodeRef, Runner, Step};
 
 use crate::choice::{for_change, situation};
 use crate::exit;

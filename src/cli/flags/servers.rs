@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
-use stegcluster_api::advice::PACKAGE_CONFIG;
 use stegcluster_api::shell_word;
 use stegcluster_config::Layer;
 use stegcluster_config::ledger::ServerSource;
@@ -22,6 +21,7 @@ use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::step::PACKAGE_CONFIG;
 use zeroize::Zeroizing;
 
 use crate::files::{EscapedPath as _, first_line};

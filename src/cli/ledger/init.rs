@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
-use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_config::ledger::LedgerNode;
 use stegcluster_config::resolve::{self, Layers};
 use stegcluster_config::{Layer, Package, Start, on_demand};
 use stegcluster_ops::discovery::SeedServers;
+use stegcluster_platform::step::{NodeRef, Runner, Step};
 
 use crate::files::EscapedPath as _;
 use crate::flags::environment;

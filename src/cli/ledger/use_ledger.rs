@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Serialize;
-use stegcluster_api::advice::Runner;
 use stegcluster_api::ident::ClusterUuid;
 use stegcluster_config::ledger::choice::{Purpose, Reason};
 use stegcluster_config::ledger::current::Current;
 use stegcluster_config::ledger::{KnownLedger, Situation, WayBack};
 use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_platform::step::Runner;
 
 use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
@@ -30,6 +29,7 @@ use stegcluster_platform::draft::create_private_dir;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::observe::log;
 use stegcluster_platform::rt::sleep_blocking;
+use stegcluster_platform::step::{NodeRef, Step};
 
 use self::claim::{Claim, ClaimState};
 use self::node::{NodeArgs, NodeProcess};

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::counted;
 use stegcluster_config::datadir::DataDir;
 use stegcluster_config::ledger::current::{Current, Occasion};
@@ -17,6 +16,7 @@ use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
+use stegcluster_platform::step::{NodeRef, Step};
 
 use crate::exit;
 use crate::files::EscapedPath as _;

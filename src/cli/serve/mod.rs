@@ -7,7 +7,6 @@ mod restart;
 use std::path::PathBuf;
 
 use clap::Args;
-use stegcluster_api::advice::Runner;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::resolve::{self, Layers, RESTART_VARIABLE};
 use stegcluster_config::user_dirs::UserDirs;
@@ -15,6 +14,7 @@ use stegcluster_config::{Layer, Lifetime, ServeConfig, Settings, Source, datadir
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::local_node::ProcessKind;
 use stegcluster_platform::observe::log::{self, LogFilter, LogOutput};
+use stegcluster_platform::step::Runner;
 use stegcluster_server::node::{self, ExitReason, ServeError, old_data};
 
 use crate::exit;

@@ -2,9 +2,9 @@
 //! have proved usable.
 
 use anyhow::{Result, ensure};
-use stegcluster_api::advice::{NodeRef, Runner, Step};
 use stegcluster_config::resolve::ResolvedConfig;
 use stegcluster_config::stored::inspect;
+use stegcluster_platform::step::{NodeRef, Runner, Step};
 use stegcluster_server::node::preflight;
 
 use crate::stop::RunningNode;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use console::Term;
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::advice::{Runner, Step};
 use stegcluster_config::ledger::WayBack;
 use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
 use stegcluster_config::user_dirs::UserDirs;
@@ -19,6 +18,7 @@ use stegcluster_ops::health::{self, Health, HealthReport};
 use stegcluster_platform::clock;
 use stegcluster_platform::local_node;
 use stegcluster_platform::rt::sleep_blocking;
+use stegcluster_platform::step::{Runner, Step};
 
 use self::table::render;
 use crate::exit;

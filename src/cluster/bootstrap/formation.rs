@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
-use stegcluster_api::machine::ISOLATION_ADVICE;
 use stegcluster_config::{PeerConfig, Start};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
+use stegcluster_platform::step::Step;
 
 use super::message::{FETCH, HelloResponse, JoinGrant, JoinRequest};
 use super::{
@@ -139,7 +139,7 @@ impl Bootstrap {
                     return Err(BootstrapError::Invitation(error));
                 }
                 Err(BootstrapError::Peer(error)) if error.is_silence() => {
-                    format!("{error}; if that address is right, {ISOLATION_ADVICE}")
+                    format!("{error}; if that address is right, {}", Step::CheckIsolation)
                 }
                 Err(error @ BootstrapError::Peer(PeerError::Refused { .. })) => {
                     format!(

@@ -30,13 +30,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_config::datadir::{BOOTSTRAP_FILE, DataDir, DataDirError, SECRET_FILE, load_json};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_platform::step::Step;
 use stegcluster_types::Digest;
 
 pub use self::formation::BOOTSTRAP_WARNING;

@@ -18,9 +18,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, InvitationTerms};
+use stegcluster_platform::step::Step;
 
 /// The state of one node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use http::StatusCode;
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, KeyKind};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::rejections::RejectionLog;
+use stegcluster_platform::step::Step;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};

@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_api::advice::{NodeRef, Step};
-use stegcluster_api::machine::OUTDATED_ADVICE;
 use stegcluster_config::datadir::{DataDirError, is_disk_full};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
 use stegcluster_platform::net::ListenError;
+use stegcluster_platform::step::{NodeRef, Step};
 
 use crate::bootstrap::BootstrapError;
 use crate::raft;
@@ -82,7 +81,7 @@ pub enum NodeError {
 fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
     let node = NodeRef::in_dir(dir);
     let name = match cause {
-        Dismissal::Outdated { .. } => return OUTDATED_ADVICE.to_owned(),
+        Dismissal::Outdated { .. } => return Step::ReplaceOldData.to_string(),
         Dismissal::Removed => "",
         Dismissal::Replaced | Dismissal::NameInUse { .. } => ". It then gets another name",
     };

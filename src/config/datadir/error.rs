@@ -3,12 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{FORMAT, NodeName};
+use stegcluster_platform::step::{NodeRef, Step};
 
 use super::names::IDENTITY_FILE;
 
 pub(super) type Result<T> = std::result::Result<T, DataDirError>;
+
+/// What is wrong with the data of a node that would lead alone, beside its own cluster.
+pub const OUTDATED: &str = "is an older copy, from before the other members joined";
 
 /// Why a data directory cannot be used. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]

@@ -41,7 +41,7 @@ pub use self::copies::{
     START_OVER_INFIX, UNFINISHED, copy, default_copy_path, is_in_a_data_dir, old_copies, set_aside,
     set_aside_dirs,
 };
-pub use self::error::{DataDirError, is_disk_full};
+pub use self::error::{DataDirError, OUTDATED, is_disk_full};
 use self::error::{Result, corrupt, io_error};
 pub use self::files::lock;
 pub use self::identity::Identity;
@@ -316,12 +316,13 @@ fn is_in_use(path: &Path, identity: &Identity) -> Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use serde::Deserialize;
     use stegcluster_api::ident::{ClusterUuid, RaftId};
 
     use super::json::with_checksum;
     use super::*;
-    use std::fs;
 
     fn name(text: &str) -> NodeName {
         text.parse().unwrap()

@@ -7,8 +7,8 @@
 use std::path::PathBuf;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{Runner, Step};
 use stegcluster_platform::local_node::LocalNode;
+use stegcluster_platform::step::{Runner, Step};
 
 use super::current::Current;
 use super::known::{DirContent, KnownLedger, LedgerNode};

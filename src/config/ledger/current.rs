@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::Step;
 use stegcluster_platform::clock;
 use stegcluster_platform::draft::{self, Existing, SHARED_MODE, parent_dir};
 use stegcluster_platform::rt::sleep_blocking;
+use stegcluster_platform::step::Step;
 
 use super::conversion;
 use super::known::{KnownLedger, LedgerNode};

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::NodeRef;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::is_loopback_host;
+use stegcluster_platform::step::NodeRef;
 
 use crate::stored::{Damage, NodeData, Stored, default_nodes, inspect, members_at};
 use crate::user_dirs::UserDirs;

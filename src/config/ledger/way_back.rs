@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use stegcluster_api::advice::{NodeRef, Runner, Step};
+use stegcluster_platform::step::{NodeRef, Runner, Step};
 
 use super::known::{DirContent, KnownLedger, LedgerNode};
 use crate::package::Package;

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_advice::machine::{leftover_advice, unreached_advice};
 use stegcluster_api::cluster::{ClusterStatus, LinkFailure, NodeStatus, Obstacle, ObstacleKind};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{
-    has_leftover_cluster, is_unreached_by_majority, leftover_advice, unreached_advice,
-};
+use stegcluster_api::machine::{has_leftover_cluster, is_unreached_by_majority};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::clock;
+use stegcluster_platform::step::{NodeRef, Step};
 
 use super::text::parse_json;
 use crate::advice::with_remedy;

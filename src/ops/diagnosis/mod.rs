@@ -8,10 +8,10 @@ mod tests;
 mod text;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus, ObstacleKind};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{has_leftover_cluster, is_unreached_by_majority};
+use stegcluster_platform::step::Step;
 
 pub use self::observations::{Absence, ClientPort, FailedLink, NoSource, Observations};
 use crate::client::ClientError;

@@ -16,6 +16,7 @@ fn name(text: &str) -> NodeName {
 /// Returns the status of `own` in a cluster of three, in which the `failures` happen to its
 /// requests.
 fn status(own: &str, failures: &[(&str, LinkFailure)]) -> ClusterStatus {
+    stegcluster_advice::install();
     let row = |id: &str| {
         let link_failure = failures.iter().find(|(to, _)| *to == id).map(|(_, failure)| *failure);
         NodeStatus {

@@ -4,10 +4,10 @@
 use std::fmt;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_advice::machine::{leftover_advice, unreached_advice};
 use stegcluster_api::cluster::{LinkFailure, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_api::machine::{ISOLATION_ADVICE, leftover_advice, unreached_advice};
+use stegcluster_platform::step::{NodeRef, Step};
 
 use super::{ClientPort, Diagnosis, FailedLink, NoSource};
 use crate::client::{missing_files_advice, recovery_advice};
@@ -89,7 +89,7 @@ impl Diagnosis<'_> {
                     "No response has come yet from {}",
                     listed(&links.iter().map(|link| tried(link.to)).collect_vec())
                 ),
-                format!("{}. If the nodes run, {ISOLATION_ADVICE}", Step::StartWithList(Vec::new())),
+                format!("{}. If the nodes run, {}", Step::StartWithList(Vec::new()), Step::CheckIsolation),
             ),
             Self::NotFormed { problem, links } => {
                 let (mut cause, hint) = problem.parts();

@@ -1,8 +1,8 @@
 //! The reasons why a command cannot use the cluster that it has discovered.
 
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::NodeName;
 use stegcluster_config::ledger::choice::NoChoice;
+use stegcluster_platform::step::Step;
 
 use crate::client::ClientError;
 use crate::own_node::OwnNode;

@@ -1,10 +1,10 @@
 //! Chooses the servers that may get files, names and tokens.
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_config::ledger::WayBack;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::local_node::{LocalNode, ProcessKind};
+use stegcluster_platform::step::{NodeRef, Step};
 
 use super::cluster::{Cluster, SeedOrigin, has_member};
 use super::error::DiscoveryError;

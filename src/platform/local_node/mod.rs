@@ -20,7 +20,6 @@ use std::{fs, io};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
@@ -30,6 +29,7 @@ use tokio::time::timeout;
 use self::http_socket::SocketKey;
 use crate::clock;
 use crate::draft::{PRIVATE_DIR_MODE, real_path};
+use crate::step::{PACKAGE_HOME, Runner};
 
 /// The name of the namespace with the sockets on which the nodes announce themselves.
 const ANNOUNCEMENTS: &str = "stegcluster";

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::{fmt, fs, thread};
 
 use rustix::process::getpid;
-use stegcluster_api::advice::{NodeRef, Step};
 
 use crate::local_node::{self, LocalNode, ProcessKind};
+use crate::step::{NodeRef, Step};
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";

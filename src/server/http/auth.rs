@@ -5,12 +5,12 @@ use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
-use stegcluster_api::advice::Runner;
 use stegcluster_api::codec::CLUSTER_ID;
 use stegcluster_api::ident::{ClusterUuid, TokenName};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::access::{Principal, Role};
 use stegcluster_platform::net::serve::remote_address;
+use stegcluster_platform::step::Runner;
 
 use super::error::HttpError;
 use super::origin::{self, Origin};

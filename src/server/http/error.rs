@@ -2,17 +2,18 @@
 //! new error cannot become a 500 by accident.
 
 use http::StatusCode;
-use stegcluster_api::advice::Step;
+use stegcluster_advice::machine::unreached_advice;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
-use stegcluster_api::machine::{is_unreached_by_majority, unreached_advice};
+use stegcluster_api::machine::is_unreached_by_majority;
 use stegcluster_api::problem::{Code, CoverSize, Problem};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_imaging::ImageError;
 use stegcluster_platform::auth::access::Role;
 use stegcluster_platform::net::conn_limit::ConnLimitError;
+use stegcluster_platform::step::Step;
 use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::advice::Step;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits::EVENTS_HISTORY_MAX;
@@ -20,6 +19,7 @@ use stegcluster_cluster::observe::events::{Event, EventKind, SequencedEvent};
 use stegcluster_cluster::observe::traffic::TrafficWatch;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::conn_limit::ConnPermit;
+use stegcluster_platform::step::Step;
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 

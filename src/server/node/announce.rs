@@ -6,13 +6,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{getegid, geteuid};
-use stegcluster_api::advice::{PACKAGE_HOME, Runner};
 use stegcluster_config::{Lifetime, ServeConfig};
 use stegcluster_platform::auth::access::{local_token, store_local_token};
 use stegcluster_platform::auth::tls::read_certificate;
 use stegcluster_platform::local_node::http_socket::SocketKey;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::observe::log;
+use stegcluster_platform::step::{PACKAGE_HOME, Runner};
 
 const GROUP_READABLE_MODE: u32 = 0o640;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use stegcluster_advice::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
-use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::peer_status::PeerMap;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::join::join_value;

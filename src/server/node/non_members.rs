@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use itertools::Itertools as _;
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
+use stegcluster_platform::step::Step;
 
 /// The subject of the warning that an admitted node has not joined.
 pub const UNLISTED_WARNING: &str = "unlisted";

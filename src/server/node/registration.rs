@@ -5,7 +5,6 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use stegcluster_api::advice::Runner;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::ledger::current::{Current, Occasion};
@@ -14,6 +13,7 @@ use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{Lifetime, ServeConfig, Start};
 use stegcluster_platform::local_node::announced;
+use stegcluster_platform::step::Runner;
 
 use super::announce::describe;
 

@@ -4,17 +4,17 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use stegcluster_api::advice::{NodeRef, Step};
+use stegcluster_advice::machine::{WSL_ADVICE, leftover_advice};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
-use stegcluster_api::machine::{
-    WSL_ADVICE, has_leftover_cluster, is_loopback, leftover_advice, wrong_id,
-};
+use stegcluster_api::machine::{has_leftover_cluster, is_loopback};
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
+use stegcluster_config::join::wrong_id;
 use stegcluster_config::nodes::Endpoint;
 use stegcluster_config::{Contact, ServeConfig};
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::own_address::{self, are_own, is_foreign, source_for};
+use stegcluster_platform::step::{NodeRef, Step};
 
 const CONNECT_ADVICE: &str = "connect it to the network of the other nodes";
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use stegcluster_advice::machine::clock_warning;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::in_message;
 use stegcluster_api::record::{
     Commitments, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::BackupError;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_config::datadir::{DataDirError, is_disk_full};
+use stegcluster_platform::step::{NodeRef, Step};
 
 /// What the conversion of a data directory has saved.
 #[derive(Debug)]

@@ -14,7 +14,6 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use stegcluster_api::advice::{NodeRef, Step};
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_cluster::bootstrap;
 use stegcluster_cluster::ledger::export::export;
@@ -23,6 +22,7 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Disk, Store, StoreError, WatchedStore, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
+use stegcluster_platform::step::{NodeRef, Step};
 
 use crate::node::old_data::{self, OldDataError};
 use crate::rocks::{RequiredFiles, RocksStore};

@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use stegcluster_api::advice::Step;
 use stegcluster_api::ident::{FORMAT, InstanceUuid};
 use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use stegcluster_cluster::peer::addresses::Location;
@@ -22,6 +21,7 @@ use stegcluster_config::stored::inspect;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::observe::log;
+use stegcluster_platform::step::Step;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::runtimes::Runtimes;

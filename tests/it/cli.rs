@@ -255,9 +255,7 @@ fn address_in_use_prints_one_error_and_exits_with_2() {
     let args = [&args[..], &[path.to_str().unwrap()]].concat();
     let text = usage_error(&args, &[]);
     let start = format!("error: cannot listen on {address}");
-    let holder = format!("by process {} (", std::process::id());
-    assert_eq!(text.contains(&holder), cfg!(target_os = "linux"), "{text}");
-    for part in [&start, "Address already in use", "--listen"] {
+    for part in [&start, "Address already in use", "ss -ltnp", "--listen"] {
         assert!(text.contains(part), "{text}");
     }
 }

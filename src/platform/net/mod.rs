@@ -22,18 +22,16 @@ mod stub_resolver;
 mod traffic_class;
 mod write_watch;
 
-pub use traffic_class::TrafficClass;
-
-#[cfg(feature = "simulation")]
-pub use crate::sim::net::{TcpListener, TcpStream};
-#[cfg(not(feature = "simulation"))]
-pub use tokio::net::{TcpListener, TcpStream};
-
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use port_holder::PortHolder;
+#[cfg(not(feature = "simulation"))]
+pub use tokio::net::{TcpListener, TcpStream};
+pub use traffic_class::TrafficClass;
+
+#[cfg(feature = "simulation")]
+pub use crate::sim::net::{TcpListener, TcpStream};
 
 /// File descriptors that are reserved for uses other than connections, mostly the database.
 #[cfg(not(feature = "simulation"))]
@@ -120,13 +118,7 @@ impl ListenError {
 fn hint(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let holder = if crate::IS_SIMULATED { PortHolder::Unknown } else { PortHolder::of(addr) };
-            // Do not advise to stop the process: it may be a node with the last copy of its files.
-            let mut text = format!("Address already in use by {holder}; choose another port with --listen or --raft-listen");
-            if let PortHolder::Node { advice, .. } = holder {
-                text += &format!(". To restart that node instead, {advice}");
-            }
-            text
+            format!("Address already in use by {}", port_holder::explain(addr))
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

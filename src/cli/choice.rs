@@ -20,7 +20,7 @@ pub fn situation(data_dir: Option<&Path>) -> Result<Situation> {
         flags.insert(Source::Flag("--data-dir".to_owned()), "data_dir", &dir.to_string_lossy())?;
     }
     let layers = resolve::read_layers(flags, None, environment::variables())?;
-    Ok(Situation::read(&layers, None))
+    Ok(Situation::read(&layers.given(), &layers.user_dirs, None))
 }
 
 /// Chooses the ledger of a command that asks no other machine.

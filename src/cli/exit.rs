@@ -11,12 +11,11 @@ use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::ConfigError;
 use stegcluster_config::ledger::choice::NoChoice;
+use stegcluster_config::on_demand::NoLedger;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_ops::load::LoadError;
 use stegcluster_server::node::ServeError;
-
-use crate::on_demand::NoLedger;
 
 /// A process exit code.
 pub type Code = u8;

@@ -31,6 +31,24 @@ const EXCLUDING_KEYS: [&str; 9] = [
     "tls.key",
 ];
 
+/// Why a command has no ledger.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum NoLedger {
+    #[error(
+        "no node runs on this host, and it has no ledger; to begin one, repeat this command with \
+         --init. If you have a ledger elsewhere, see \"No ledger is found\" in repair.md"
+    )]
+    Undecided,
+    #[error(
+        "no node runs on this host, and it has no ledger; name a node of your cluster with \
+         --servers, or see \"No ledger is found\" in repair.md"
+    )]
+    Missing,
+    #[error("no ledger was begun: {0}")]
+    Refused(NoStart),
+}
+
 /// Why no command may start a node here.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]

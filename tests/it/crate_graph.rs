@@ -6,6 +6,8 @@ use std::process::Command;
 
 const IMAGE_CODE: &[&str] = &["stegcluster-imaging", "image"];
 const NODE_CODE: &[&str] = &["stegcluster-api", "tokio", "rocksdb", "anyhow"];
+/// A change to these must not compile Raft again.
+const ABOVE_RAFT: &[&str] = &["stegcluster-advice", "stegcluster-analysis"];
 
 /// Each crate, and the groups of packages that it must not depend on.
 const FORBIDDEN: &[(&str, &[&[&str]])] = &[
@@ -20,7 +22,9 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "anyhow"]]),
     ("config", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
-    ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
+    ("cluster", &[IMAGE_CODE, ABOVE_RAFT, &["rocksdb", "warp", "ureq", "anyhow"]]),
+    ("advice", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
+    ("analysis", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
     ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "indicatif", "anyhow"]]),
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),
 ];

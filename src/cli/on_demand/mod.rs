@@ -20,7 +20,7 @@ use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
 use stegcluster_config::ledger::current::Current;
 use stegcluster_config::ledger::{KnownLedger, LedgerNode, WayBack};
-use stegcluster_config::on_demand::{self, NoStart};
+use stegcluster_config::on_demand::{self, NoLedger, NoStart};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{ServeConfig, Start};
 use stegcluster_ops::discovery::{Cluster, DiscoveryError, SeedServers};
@@ -77,23 +77,6 @@ impl From<InitArgs> for NewLedger {
     fn from(args: InitArgs) -> Self {
         if args.init { Self::Begin } else { Self::Ask }
     }
-}
-
-/// Why a command has no ledger.
-#[derive(Debug, thiserror::Error)]
-pub enum NoLedger {
-    #[error(
-        "no node runs on this host, and it has no ledger; to begin one, repeat this command with \
-         --init. If you have a ledger elsewhere, see \"No ledger is found\" in repair.md"
-    )]
-    Undecided,
-    #[error(
-        "no node runs on this host, and it has no ledger; name a node of your cluster with \
-         --servers, or see \"No ledger is found\" in repair.md"
-    )]
-    Missing,
-    #[error("no ledger was begun: {0}")]
-    Refused(NoStart),
 }
 
 struct ClaimedNode {

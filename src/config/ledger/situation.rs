@@ -10,9 +10,10 @@ use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use super::current::Current;
 use super::known::{DirContent, KnownLedger, LedgerNode};
 use crate::datadir::DataDir;
+use crate::layer::Layer;
 use crate::package::Package;
-use crate::resolve::Layers;
 use crate::stored::{members_at, with_id};
+use crate::user_dirs::UserDirs;
 
 /// Where the user has named the servers of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,15 +41,14 @@ pub struct Situation {
 }
 
 impl Situation {
-    /// Looks at this machine, for a command with these `layers`. Blocks.
-    pub fn read(layers: &Layers, servers: Option<ServerSource>) -> Self {
-        let given = layers.given();
+    /// Looks at this machine, for a command with the `given` settings. Blocks.
+    pub fn read(given: &Layer, user_dirs: &UserDirs, servers: Option<ServerSource>) -> Self {
         let data_dir = given.text("data_dir").map(Path::new);
         if servers.is_some() && data_dir.is_none() {
             return Self { servers, ..Self::default() };
         }
         let package = Package::find();
-        let current = Current::load(&layers.user_dirs, package.as_ref());
+        let current = Current::load(user_dirs, package.as_ref());
         let mut running = local_node::processes();
         // The supervisor of `serve --local` has no name, and no ledger of its own.
         running.retain(|it| it.kind == ProcessKind::Unidentified || it.name.is_some());

@@ -54,7 +54,7 @@ impl SeedServers {
 
     /// Chooses the ledger for a command with this `purpose`.
     pub fn choose(&self, purpose: Purpose) -> Result<Choice, DiscoveryError> {
-        let situation = Situation::read(&self.layers, self.source);
+        let situation = Situation::read(&self.layers.given(), &self.layers.user_dirs, self.source);
         Ok(choice::choose(&situation, purpose, |ledger| self.peers_respond(ledger))?)
     }
 

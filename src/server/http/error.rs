@@ -17,7 +17,7 @@ use stegcluster_platform::step::Step;
 use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 
-use super::failure_log::Failure;
+use super::reply::Failure;
 use super::reply::{self, Response};
 use crate::scheduler::SchedulerError;
 use crate::service::admin::AdminError;

@@ -11,24 +11,15 @@ use parking_lot::Mutex;
 use stegcluster_api::codec::IDEMPOTENCY_KEY;
 use stegcluster_api::ident::TokenName;
 use stegcluster_api::limits::LOGGED_FAILURES_BURST;
-use stegcluster_api::problem::Code;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::throttle::Throttle;
 
 use super::auth::Credential;
-use super::reply::{self, Response};
+use super::reply::{self, Failure, Response};
 use super::request_id::{self, REQUEST_ID};
 
 /// The routes whose 503 is an answer, and no failure.
 const HEALTH_ROUTES: [&str; 3] = ["healthz", "readyz", "leaderz"];
-
-/// An extension of the response to a failed request.
-#[derive(Clone)]
-pub(super) struct Failure {
-    pub code: Code,
-    /// The cause of an internal error, which only an operator can mend.
-    pub internal_cause: Option<String>,
-}
 
 /// An extension of a response, with the metrics label of its route.
 #[derive(Clone, Copy)]

@@ -9,6 +9,7 @@ use futures_util::{Stream, StreamExt as _};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use serde::Serialize;
+use stegcluster_api::problem::Code;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use warp::Reply;
 
@@ -16,6 +17,14 @@ use crate::scheduler::Reservation;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 pub type Response = warp::reply::Response;
+
+/// An extension of the response to a failed request.
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub code: Code,
+    /// The cause of an internal error, which only an operator can mend.
+    pub internal_cause: Option<String>,
+}
 
 /// Returns a JSON response.
 pub fn json<T: Serialize>(status: StatusCode, body: &T) -> Response {

@@ -271,7 +271,7 @@ fn no_curl_asks_a_proxy_for_a_node() {
     assert!(checked > 10, "only {checked} calls were found");
 }
 
-/// `tests/cluster/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
+/// `tests/cluster/manual/guide.rs` runs `sh` blocks by their tags, and would skip a mistyped one.
 #[test]
 fn runnable_blocks_have_valid_tags() {
     let machines = ["n1", "n2", "n3", "all"];

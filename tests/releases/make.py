@@ -3,7 +3,7 @@
 
     tests/releases/make.py BINARY
 
-Run it once for each release, and never change its files afterwards. tests/cluster/releases.rs reads them.
+Run it once for each release, and never change its files afterwards. tests/cluster/storage/releases.rs reads them.
 
     data.tar.gz     the data directories of three nodes after SIGKILL; from 0.8.0 on with their references
     backup.jsonl    a backup of their ledger; up to 0.7.0, its keys need cluster.secret

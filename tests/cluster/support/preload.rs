@@ -8,11 +8,11 @@ use std::process::Command;
 /// Environment variables, with their values.
 pub type Preload = Vec<(&'static str, PathBuf)>;
 
-/// Compiles `tests/cluster/NAME.c`, and returns the variables that preload the library.
+/// Compiles `tests/cluster/support/NAME.c`, and returns the variables that preload the library.
 ///
 /// `LD_PRELOAD` cannot hold a path with a space, so the directory is in `LD_LIBRARY_PATH`.
 pub fn compile_preload(name: &str) -> Preload {
-    let source = format!("{}/tests/cluster/{name}.c", env!("CARGO_MANIFEST_DIR"));
+    let source = format!("{}/tests/cluster/support/{name}.c", env!("CARGO_MANIFEST_DIR"));
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let file_name = Path::new(name).with_extension("so");
     let library = dir.join(&file_name);

@@ -15,8 +15,9 @@
 # `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Needs apt.
-# `browser`: also Chromium, Node, npm and nginx for the dashboard's tests, and with apt, WebKit and
-# Xvfb for the reader's. If that fails, the script still succeeds, and the tests are skipped.
+# `browser`: also Chromium and nginx for the dashboard's tests, and with apt, WebKit and Xvfb for
+# the reader's. If that fails, the script still succeeds, and the tests are skipped. They also need
+# Node.js 26, which is newer than that of the distributions.
 # `firefox`: also Firefox, for the reader's tests.
 # `cargo-deny`, `cargo-nextest`, `cargo-fuzz`, `cargo-deb`, `cargo-cyclonedx`: also that tool.
 #
@@ -129,7 +130,7 @@ have_kubernetes() (
 # Only apt has a known package for it.
 lacks_webkit() { have apt-get && ! { have WebKitWebDriver && have Xvfb; }; }
 
-have_browser() { have node && have npm && have_nginx && have_chromium && ! lacks_webkit; }
+have_browser() { have_nginx && have_chromium && ! lacks_webkit; }
 
 rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$project/Cargo.toml")
 
@@ -257,11 +258,7 @@ packages() {
 
 # Never asks for a password. Where `timeout` exists, each command may take at most ten minutes.
 install_browser() {
-  # Install only missing packages: a Node from another source has its own npm, which conflicts with
-  # Debian's.
   wanted=""
-  have node || wanted="$wanted nodejs"
-  have npm || wanted="$wanted npm"
   have_nginx || wanted="$wanted nginx"
   have_chromium || wanted="$wanted chromium"
   ! lacks_webkit || wanted="$wanted webkit2gtk-driver xvfb"
@@ -281,7 +278,7 @@ install_browser() {
         --no-install-recommends $wanted
       ;;
     dnf) $root $limit dnf install -y $wanted ;;
-    brew) $limit brew install node nginx ;;
+    brew) $limit brew install nginx ;;
   esac
 }
 
@@ -343,7 +340,7 @@ if [ -n "$missing" ]; then
 fi
 
 if wants browser && ! have_browser; then
-  log "the browser tests need Chromium, WebKit, Node, npm and nginx"
+  log "the browser tests need Chromium, WebKit and nginx"
   (install_browser) || log "no browser; the browser tests will be skipped"
 fi
 

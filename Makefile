@@ -38,7 +38,7 @@ demo: setup ## Build, start three nodes, hide a file, mark copies, kill the lead
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/scripts/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
-test: setup ## Run the everyday tests: units, commands, the guide's four tests, the drill, a trace
+test: setup ## Run the everyday tests: units, commands, the README, the guide's four tests, the drill, a trace
 	@$(SETUP) demo jq namespaces $(OR_SKIP)
 	@./tests/report-skips.sh $(WITH_FLAGS) ./tests/run.sh everyday
 

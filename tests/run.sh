@@ -29,7 +29,7 @@ fi
 # ones, which need the static binary.
 main_cluster_tests=(failover:: single_node:: solo::lone_node stego:: watermarks::cropped_copy)
 # These simulate several machines. Without namespaces, the first runs on loopback.
-guide_tests=(deployment_guide::nodes_with_a_list deployment_guide::commands)
+guide_tests=(deployment_guide::nodes_with_a_list deployment_guide::commands guide::readme_works_on_one_machine)
 # This test needs packages from PyPI.
 python_test=reader::independent_reader
 
@@ -52,7 +52,7 @@ everyday() {
     --package stegcluster --package stegcluster-stego --package stegcluster-watermark --doc
   echo "test 3/4: clusters of real nodes"
   "${runner[@]}" --test cluster -- "${main_cluster_tests[@]}"
-  echo "test 4/4: the deployment guide's four tests, with the drill"
+  echo "test 4/4: the README's examples, and the deployment guide's four tests, with the drill"
   ./tests/with-namespaces.sh "${runner[@]}" --test cluster -- "${guide_tests[@]}"
 }
 

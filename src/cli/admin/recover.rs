@@ -98,9 +98,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns what to do with the other nodes after a recovery.
 fn other_nodes_advice() -> String {
     format!(
-        "If the cluster had other nodes, never start them with their old data; on the machine of \
-         each, {}, with its directory if that machine has other nodes. Once the recovered node \
-         runs, {}",
+        "If this node replaces a cluster that had other nodes, never start them with their old \
+         data; on the machine of each, {}, with its directory if that machine has other nodes. \
+         Once the recovered node runs, {}",
         Step::SetAside(NodeRef::default()),
         Step::Invite(None)
     )

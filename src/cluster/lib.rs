@@ -1,5 +1,4 @@
-//! Replicates the ledger across the cluster. `README.md` follows one write and one election through
-//! the files.
+//! Replicates the ledger across the cluster. `README.md` follows one write through the files.
 //!
 //! - `ledger` is the state machine. Begin there.
 //! - `raft` replicates its commands.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds and checks everything for a release. `make release` runs this, as root on Debian.
+# Builds and checks everything for a release. `make release` runs this, as root on Debian for x86-64.
 # It goes on after a failed step, and ends with a table of the results. The steps:
 #
 #   static      builds the static binary with the reader
@@ -7,7 +7,8 @@
 #   upgrade     upgrades a running cluster from the previous release under load, and goes back
 #   reader      compares the reader with `extract`, in Chromium, Firefox and WebKit
 #   pictures    makes the pictures in docs/ again
-#   package     builds the files for download
+#   arm64       builds for arm64, and runs a drill and tests/releases under qemu-user
+#   package     builds the files for download, for x86-64 and arm64
 #   deb         installs, crashes, upgrades and purges the Debian package under systemd
 #   container   tests the image and compose.yaml in podman
 #   kubernetes  tests the StatefulSet on a real control plane
@@ -24,7 +25,7 @@ trap 'exit 130' INT
 
 # The previous release, from which `upgrade` and `deb` start.
 OLD_COMMIT=149bab67
-ALL_STEPS="static guide upgrade reader pictures package deb container kubernetes sim"
+ALL_STEPS="static guide upgrade reader pictures arm64 package deb container kubernetes sim"
 
 setup=packaging/scripts/setup.sh
 target_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -59,7 +60,13 @@ step_reader() {
 
 step_pictures() { make pictures STEGCLUSTER="$binary"; }
 
-step_package() { make package; }
+step_arm64() {
+  $setup demo namespaces emulator
+  make static ARCH=aarch64
+  tests/packaging/arm64.sh "$target_dir/aarch64-unknown-linux-gnu/release/stegcluster"
+}
+
+step_package() { make package ARCHS='x86_64 aarch64'; }
 
 step_deb() {
   local debian=$tools_dir/debian-12 debs=$target_dir/test-deb
@@ -118,7 +125,7 @@ list_cases() {
   done
 }
 
-tests_the_binary() { [[ $1 != static && $1 != package && $1 != sim ]]; }
+tests_the_binary() { [[ $1 != static && $1 != arm64 && $1 != package && $1 != sim ]]; }
 
 steps=()
 for step in ${STEPS:-$ALL_STEPS ${CASES:+cases}}; do

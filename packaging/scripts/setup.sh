@@ -15,6 +15,7 @@
 # `containers`: also podman, Compose and debootstrap, to test the image and the package. Needs apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Needs apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Needs apt.
+# `emulator`: also qemu-user, which runs the binary for arm64. Needs apt.
 # `browser`: also Chromium and nginx for the dashboard's tests, and with apt, WebKit and Xvfb for
 # the reader's. If that fails, the script still succeeds, and the tests are skipped. They also need
 # Node.js 26, which is newer than that of the distributions.
@@ -27,7 +28,7 @@
 set -eu
 
 project=$(cd "$(dirname "$0")/../.." && pwd)
-known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler wrk strace lints"
+known_groups="demo static browser firefox alerts python jq namespaces containers kubernetes cross-compiler emulator wrk strace lints"
 # A newer version of a tool may need a newer Rust than ours.
 cargo_tools="cargo-deny@0.22.3 cargo-nextest@0.9.155 cargo-fuzz@0.13.2 cargo-deb@3.8.0 cargo-cyclonedx@0.5.10"
 for tool in $cargo_tools; do known_groups="$known_groups ${tool%@*}"; done
@@ -220,8 +221,9 @@ package() {
       echo containerd runc containernetworking-plugins iptables iproute2 dnsmasq-base etcd-server busybox-static curl jq openssl
       ;;
     apt-get.cross_compiler) echo g++-aarch64-linux-gnu ;;
+    apt-get.emulator) echo qemu-user-static ;;
     *.containers | *.kubernetes) fail "the tests in containers need Debian or Ubuntu" ;;
-    *.cross_compiler) fail "a build for another processor needs Debian or Ubuntu" ;;
+    *.cross_compiler | *.emulator) fail "a build for another processor needs Debian or Ubuntu" ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -327,6 +329,7 @@ fi
 ! wants containers || have_containers || missing="$missing containers"
 ! wants kubernetes || have_kubernetes || missing="$missing kubernetes"
 ! wants cross-compiler || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
+! wants emulator || have qemu-aarch64-static || missing="$missing emulator"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then

@@ -167,3 +167,27 @@ pub(crate) fn safe_score(checks: &[RobustnessCheck]) -> f32 {
 fn deviation(luma: &Image, background: Background) -> f64 {
     luma.raster.iter().map(|&v| u64::from(v.abs_diff(background.level()))).sum::<u64>() as f64
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_copy_needs_a_margin_and_black_and_white_does_not_count() {
+        let safe = |scores: [f32; 2]| {
+            let attacks = [Attack::None, Attack::Upload, Attack::BlackAndWhiteUpload];
+            let check = |(attack, score)| RobustnessCheck {
+                attack,
+                background: None,
+                score,
+                detected: score >= DETECTED_SCORE,
+                with_original: false,
+            };
+            let checks = attacks.into_iter().zip(scores.into_iter().chain([0.0])).map(check);
+            safe_score(&checks.collect::<Vec<_>>())
+        };
+        assert!(safe([DETECTED_SCORE + 1.0, DETECTED_SCORE + 1.0]) < DETECTED_SCORE);
+        assert_eq!(safe([AMPLE_SCORE, DETECTED_SCORE + 1.0]), DETECTED_SCORE);
+        assert_eq!(safe([30.0, 12.0]), 12.0);
+    }
+}

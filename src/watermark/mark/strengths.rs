@@ -185,6 +185,8 @@ fn quantisation_gain(jpeg: &Jpeg, signal: &mut WatermarkSignal<'_>) -> f32 {
         }
     }
     let target: f32 = coefficients.iter().map(|(value, _)| value * value).sum();
+    // Most coefficients round to zero at every gain.
+    coefficients.retain(|(value, step)| (value * GAIN_MAX / step).abs() >= 0.5);
     let retained = |gain: f32| -> f32 {
         let rounded = |(value, step): &(f32, f32)| (value * gain / step).round() * step * value;
         coefficients.iter().map(rounded).sum()

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::record::{Person, Recipient};
 
-use super::chain::ChainHead;
+use super::chain::{ChainHead, head_at};
 use super::query::{Ledger, record_at};
 use crate::store::StoreError;
 
@@ -47,22 +47,34 @@ impl Namesakes {
 
 impl State {
     fn catch_up(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
-        // A node that joins a cluster gets another chain.
-        if self.head.records == 0 || !ledger.contains_head(self.head)? {
-            *self = Self::default();
-            self.head = ledger.scan_names(&mut |_, names| self.add(names.recipient))?;
+        if self.head.records > 0 && self.follow_chain(ledger)? {
+            return Ok(());
         }
+        // This is the first query, or the node has joined a cluster with another chain.
+        *self = Self::default();
+        self.head = ledger.scan_names(&mut |_, names| self.add(names.recipient))?;
+        Ok(())
+    }
+
+    /// Reads the records after `self.head`. Returns false if the chain does not have that head.
+    fn follow_chain(&mut self, ledger: &Ledger) -> Result<bool, StoreError> {
         let mut has_erasure = false;
-        ledger.read(|view, state| {
+        let has_head = ledger.read(|view, state| {
+            if head_at(view, state.generation, self.head.records)? != Some(self.head) {
+                return Ok(false);
+            }
             for position in self.head.records + 1..=state.head.records {
                 let (head, record) = record_at(view, state.generation, position)?;
                 has_erasure |= record.erasure.is_some();
                 self.add(record.mark.and_then(|mark| mark.recipient));
                 self.head = head;
             }
-            Ok(())
+            Ok(true)
         })?;
-        if has_erasure { self.drop_erased(ledger) } else { Ok(()) }
+        if has_erasure {
+            self.drop_erased(ledger)?;
+        }
+        Ok(has_head)
     }
 
     fn add(&mut self, recipient: Option<Recipient>) {

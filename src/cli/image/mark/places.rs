@@ -57,11 +57,10 @@ fn new_name(image: &[u8], name: &str, client: &Client) -> Result<Option<String>>
     }
     match client.image_facts(image, name) {
         Ok(facts) => Ok(facts.value.new_name),
-        // The node cannot read the image, or runs the previous release.
-        Err(RetryError {
-            last: ClientError::Rejected { status: 404 | 413 | 415 | 422, .. },
-            ..
-        }) => Ok(None),
+        // The node cannot read the image.
+        Err(RetryError { last: ClientError::Rejected { status: 413 | 415 | 422, .. }, .. }) => {
+            Ok(None)
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -23,7 +23,6 @@ const PURPOSES: [Purpose; 4] = [Purpose::Ledger, Purpose::Failover, Purpose::Sto
 const PACKAGE_DIR: &str = "/var/lib/stegcluster/n1";
 
 fn id(number: u128) -> ClusterUuid {
-    stegcluster_advice::install();
     ClusterUuid(Uuid::from_u128(number))
 }
 
@@ -233,6 +232,7 @@ fn decision(situation: &Situation, purpose: Purpose, peers_respond: bool) -> Str
 
 #[test]
 fn ledger_of_each_command() {
+    stegcluster_advice::install();
     let mut text = String::new();
     for (heading, rows) in [
         ("The user has a current ledger", with_current_ledger()),
@@ -257,6 +257,7 @@ fn ledger_of_each_command() {
 
 #[test]
 fn current_ledger_gives_way_only_until_it_may_have_a_copy() {
+    stegcluster_advice::install();
     let empty = |ledger| KnownLedger { has_copies: Some(false), ..ledger };
     for (current, started, occasion, expected) in [
         (empty(work()), course(), Occasion::Start, "/course"),

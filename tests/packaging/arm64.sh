@@ -7,7 +7,8 @@ set -euo pipefail
 
 # The binary starts copies of itself, so the kernel must know the emulator. Only these namespaces
 # learn of it.
-if [ $$ != 1 ]; then
+if [ -z "${HAS_OWN_NAMESPACES:-}" ]; then
+  export HAS_OWN_NAMESPACES=1
   exec unshare --map-root-user --mount --net --pid --fork --mount-proc --kill-child "$0" "$@"
 fi
 mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
@@ -18,8 +19,9 @@ binary=$(realpath "${1:?name the binary}")
 root=$(realpath "$(dirname "$0")/../..")
 # shellcheck source=checks.sh
 . "$root/tests/packaging/checks.sh"
+[[ $("$binary" --version) == *aarch64* ]] || fail "$binary is not for arm64"
 work=$(mktemp -d)
-trap 'kill -KILL -1 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'rm -rf "$work"' EXIT
 
 # Gives the following commands an empty home directory, which is also their working directory.
 enter_home() {

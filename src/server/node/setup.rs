@@ -176,6 +176,7 @@ mod tests {
 
     #[test]
     fn each_slip_names_its_cause() {
+        stegcluster_advice::install();
         let nothing = Surroundings::default();
         let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
         let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..nothing.clone() };

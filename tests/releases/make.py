@@ -6,7 +6,7 @@
 Run it once for each release, and never change its files afterwards. tests/cluster/storage/releases.rs reads them.
 
     data.tar.gz     the data directories of three nodes after SIGKILL; from 0.8.0 on with their references
-    backup.jsonl    a backup of their ledger; up to 0.7.0, its keys need cluster.secret
+    backup.jsonl    a backup of their ledger; up to 0.7.0, its keys need cluster.secret; from 0.9.0 on with references
     original.jpg    the image that was marked
     copies/         NAME.jpg is the copy for NAME
     stego/          images that hold secret.txt; those named keyed-* need passphrase.txt

@@ -91,7 +91,21 @@ const V0_8_0_COPIED_SECRET: Release = Release {
     records: 4,
     has_mark_options: true,
 };
-const RELEASES: [Release; 8] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0];
+const V0_9_0: Release = Release {
+    version: "0.9.0",
+    backup_head: "8a27008ba27e5ad0ef61708315bb661e6cab6a02ad810259d9a676163eb32f6d+ff3401e9888bbac5+e2ca0e8a61e1d4ac",
+    records: 46,
+    has_mark_options: true,
+};
+/// A cluster whose secret file was a copy of the `cluster.secret` of [`V0_9_0`].
+const V0_9_0_COPIED_SECRET: Release = Release {
+    version: "0.9.0/copied-secret",
+    backup_head: "8a23cf286f3c4f479a23ab9f6ebf8fb2337680ee475344e7fe1081c5febc2483+e3b77cd23a177a67",
+    records: 4,
+    has_mark_options: true,
+};
+const RELEASES: [Release; 9] =
+    [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0];
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -145,7 +159,8 @@ struct Contents {
 impl Contents {
     fn parse(backup: &[u8]) -> Self {
         let backup = str::from_utf8(backup).unwrap();
-        let lines: Vec<_> = backup.lines().map(str::to_owned).collect();
+        let lines = backup.lines().take_while(|line| !line.starts_with(r#"{"reference"#));
+        let lines: Vec<_> = lines.map(str::to_owned).collect();
         let [header, records @ .., _trailer] = &lines[..] else { panic!("no backup: {backup}") };
         let header: Value = serde_json::from_str(header).unwrap();
         let keys = serde_json::from_value(header["key_ids"].clone()).unwrap();
@@ -349,7 +364,7 @@ fn upgrade_that_is_killed_at_any_step_finishes_at_the_next_start() {
 #[test]
 fn data_directories_since_0_4_0_keep_their_records_and_keys() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        [V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0].iter().for_each(check_data_directories);
+        [V0_4_0, V0_5_0, V0_6_0, V0_7_0, V0_8_0, V0_9_0].iter().for_each(check_data_directories);
     }
 }
 
@@ -391,11 +406,24 @@ fn references_of_0_8_0_spread_and_still_check_for_forgeries() {
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait("all have all", |it| (0..3).all(|index| names(it, index) == all).then_some(()));
     cluster.wait_healthy();
-    let trace = ["trace", &leak(&cluster, &V0_8_0, "anna"), "--json"];
+    assert_trace_uses_reference(&cluster, &V0_8_0);
+}
+
+/// Only a trace with the reference checks for a forgery.
+fn assert_trace_uses_reference(cluster: &Cluster, release: &Release) {
+    let trace = ["trace", &leak(cluster, release, "anna"), "--json"];
     let unchecked = r#""forgery_check":"not_checked""#;
-    expect_output(&cluster, &[&trace[..], &["--blind"]].concat(), 0, unchecked);
-    let result = expect_output(&cluster, &trace, 0, r#""for":"anna""#);
+    expect_output(cluster, &[&trace[..], &["--blind"]].concat(), 0, unchecked);
+    let result = expect_output(cluster, &trace, 0, r#""for":"anna""#);
     assert!(!result.contains(unchecked), "{result}");
+}
+
+#[test]
+fn backup_of_0_9_0_brings_its_references() {
+    let cluster = Cluster::formed(1, &[]);
+    expect(&cluster, 0, &["backup", "restore", &V0_9_0.file("backup.jsonl")]);
+    assert_eq!(references(&cluster, 0).len(), 2);
+    assert_trace_uses_reference(&cluster, &V0_9_0);
 }
 
 #[test]
@@ -410,6 +438,7 @@ fn cluster_with_a_copied_secret_file_opens_and_its_backup_restores() {
     if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         check_copied_secret(&V0_7_0_COPIED_SECRET, &V0_7_0);
         check_copied_secret(&V0_8_0_COPIED_SECRET, &V0_8_0);
+        check_copied_secret(&V0_9_0_COPIED_SECRET, &V0_9_0);
     }
 }
 

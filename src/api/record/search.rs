@@ -53,9 +53,11 @@ pub struct NameSearch {
 impl NameSearch {
     /// Prepares the search for the name and the mail address of `recipient`.
     pub fn new(recipient: &Recipient) -> Self {
-        let (name, address) = match recipient.name() {
-            address if is_address(address) => ("", address),
-            name => (name, recipient.address().unwrap_or_default()),
+        let without_brackets = recipient.name().trim_matches(['<', '>']);
+        let (name, address) = if is_address(without_brackets) {
+            ("", without_brackets)
+        } else {
+            (recipient.name(), recipient.address().unwrap_or_default())
         };
         let exact = letters(name);
         let mut variants = Vec::new();

@@ -100,7 +100,7 @@ impl Service {
             return Ok(ErasurePlan { all: Erasure::default(), response });
         }
         let erased = people.pop();
-        let scan = NameScan::new(erased.clone().unwrap_or(name));
+        let scan = NameScan::new(erased.clone().unwrap_or(name), erased.is_some());
         let Matches { all, ids_with_name, similar_recipients, similar_titles } =
             self.blocking(move || scan.run(&ledger)).await?;
         let similar_recipients = similar_recipients.ids().collect_vec();
@@ -137,6 +137,8 @@ struct NameScan {
     name: Recipient,
     person: Person,
     search: NameSearch,
+    /// False if no record has this recipient.
+    is_recorded: bool,
 }
 
 /// What a [`NameScan`] has found.
@@ -172,8 +174,8 @@ impl<T: PartialEq> Spellings<T> {
 }
 
 impl NameScan {
-    fn new(name: Recipient) -> Self {
-        Self { person: name.person(), search: NameSearch::new(&name), name }
+    fn new(name: Recipient, is_recorded: bool) -> Self {
+        Self { person: name.person(), search: NameSearch::new(&name), name, is_recorded }
     }
 
     fn run(&self, ledger: &Ledger) -> Result<Matches, StoreError> {
@@ -232,11 +234,13 @@ impl NameScan {
         found
     }
 
-    /// Returns true if `other` may be another spelling of the recipient. Two different addresses
-    /// are two people.
+    /// Returns true if `other` may be another spelling of the recipient. Two recorded addresses
+    /// are two people, but an unknown one may be mistyped or new.
     fn may_be_same(&self, other: &Recipient) -> bool {
         let addresses = self.person.address.as_ref().zip(other.person().address);
-        addresses.is_none_or(|(own, others)| *own == others) && self.search.resembles(other)
+        let is_other_person =
+            self.is_recorded && addresses.is_some_and(|(own, others)| *own != others);
+        !is_other_person && self.search.resembles(other)
     }
 }
 
@@ -343,6 +347,8 @@ mod tests {
             ("Tim Zak <tim@example.org>", "Tim Zak"),
             ("Tim Zak <tim@example.org>", "T. Zak <Tim@example.org>"),
             ("tim@example.org", "Tim Zak <tim@example.org>"),
+            ("<tim@example.org>", "Tim Zak <tim@example.org>"),
+            ("Tim Zak <new@example.org>", "Tim Zak <tim@example.org>"),
             ("陈静", "陈静女士"),
         ] {
             assert_eq!(erase_beside(name, other, "a.png").await, (0, 1), "{name} in {other}");
@@ -379,7 +385,8 @@ mod tests {
                 assert_eq!(erase_beside(name, recipient, title).await, (1, 0), "{name}: {title}");
             }
         }
-        assert_eq!(erase_beside(ida, "Ida Lind <il@x.org>", "Ida Lind 2.jpg").await, (0, 0));
+        // The namesake keeps the title, and is reported only because Ida has no record.
+        assert_eq!(erase_beside(ida, "Ida Lind <il@x.org>", "Ida Lind 2.jpg").await, (0, 1));
         for recipient in [ida, "press@example.com"] {
             for title in ["welcome.jpg", "example.jpg", "example press.com.jpg"] {
                 assert_eq!(erase_beside(recipient, recipient, title).await, (0, 0), "{title}");
@@ -400,7 +407,9 @@ mod tests {
         let expected = ["tom <A@x.org>", "Tom <b@x.org>", "Tom <c@x.org>", "Tom <>"];
         assert_eq!((refused.recipients, refused.namesakes), (0, expected.map(String::from).into()));
         for (name, records) in [("Tom <>", 1), ("tom <A@x.org>", 2), ("Tom <c@x.org>", 1)] {
-            assert_eq!(erase(name).await.unwrap().recipients, records, "{name}");
+            let found = erase(name).await.unwrap();
+            assert_eq!(found.recipients, records, "{name}");
+            assert_eq!(found.similar.is_empty(), name != "Tom <>", "{name}");
         }
         let last = erase("Tom").await.unwrap();
         assert_eq!((last.recipients, last.erased), (1, "Tom <b@x.org>".parse().ok()));

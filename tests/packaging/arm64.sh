@@ -58,7 +58,8 @@ check_data_directories() {
   local node
   tar --no-same-owner -xzf "$1/data.tar.gz"
   for node in n1 n2 n3; do
-    stegcluster serve --id $node --peers $peers --data-dir $node >$node.log 2>&1 &
+    stegcluster serve --id $node --peers $peers --data-dir $node \
+      --listen "127.0.0.1:808${node#n}" --raft-listen "127.0.0.1:500${node#n}" >$node.log 2>&1 &
   done
   await "the nodes are healthy" stegcluster status --servers 127.0.0.1:8081
   trace_crop "$1" bob --servers 127.0.0.1:8081

@@ -1235,7 +1235,7 @@ test("a page that was opened before the invitations shows the next leader", asyn
   };
   serve(0, ["--init"]);
   await until("n1 to serve", async () => (await fetch(`http://127.0.0.1:${ports[0]}/readyz`)).ok);
-  await withPage(`http://127.0.0.1:${ports[0]}/#/cluster`, { hasToken: false }, async (page) => {
+  await withPage(`http://127.0.0.1:${ports[0]}/#/cluster`, { hasToken: false, hasJoiningNodes: true }, async (page) => {
     await textIs(page, "#banner", /^n1 is healthy/);
     for (const index of [1, 2]) {
       const line = execFileSync(process.env.STEGCLUSTER, ["members", "invite", `n${index + 1}`, `--servers=127.0.0.1:${ports[0]}`], { encoding: "utf8", stdio: "pipe" });

@@ -25,7 +25,7 @@ export async function close() {
 }
 
 /** Runs `work` with a page at `url`. By default, the tab has the token, as if it was opened by the link. */
-export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion, hasToken = true, isSecure = false } = {}, work) {
+export async function withPage(url, { width = 1440, height = 900, colorScheme = "light", reducedMotion, hasToken = true, isSecure = false, hasJoiningNodes = false } = {}, work) {
   const context = await (await launch()).newContext({ viewport: { width, height }, colorScheme, reducedMotion, acceptDownloads: true });
   const page = await context.newPage();
   const errors = [];
@@ -35,6 +35,8 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
     // Ignore failed requests: a node may be down or reject them, and the page must handle both
     // itself.
     if (/^Failed to load resource/.test(message.text())) return;
+    // A node that joins must reject the pages of the members until it has learnt who they are.
+    if (hasJoiningNodes && /blocked by CORS policy/.test(message.text())) return;
     errors.push(message.text());
   });
   await page.addInitScript(() => {

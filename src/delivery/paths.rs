@@ -55,11 +55,11 @@ pub fn copy_paths(
     layout: Layout,
     resolve: impl Fn(&Path) -> PathBuf,
 ) -> Result<Vec<Vec<PathBuf>>, Collision> {
-    let plan = |has_folders: bool| {
+    let plan = |keeps_root_names: bool| {
         let paths = originals.iter().map(|original| {
-            let root = original.image.root.as_deref().filter(|_| has_folders).map(&resolve);
-            let folder = root.as_deref().and_then(Path::file_name).unwrap_or_default();
-            original.copy_paths(folder.as_ref(), recipients, layout)
+            let root = original.image.root.as_deref().filter(|_| keeps_root_names).map(&resolve);
+            let root_name = root.as_deref().and_then(Path::file_name).unwrap_or_default();
+            original.copy_paths(root_name.as_ref(), recipients, layout)
         });
         let paths: Vec<Vec<PathBuf>> = paths.collect();
         check_collisions(originals, recipients, &paths, &resolve).map(|()| paths)
@@ -74,7 +74,7 @@ pub fn copy_paths(
 impl Original {
     fn copy_paths(
         &self,
-        folder: &Path,
+        root_name: &Path,
         recipients: &[ListedRecipient],
         layout: Layout,
     ) -> Vec<PathBuf> {
@@ -86,7 +86,7 @@ impl Original {
             None => name.into_owned(),
         };
         let relative = path.strip_prefix(self.image.directory()).unwrap_or(path);
-        let subdirectory = folder.join(relative.parent().unwrap_or(Path::new("")));
+        let subdirectory = root_name.join(relative.parent().unwrap_or(Path::new("")));
         let below_destination = |to: &ListedRecipient| match layout {
             Layout::Flat => subdirectory.join(to.safe_name.copy_name(&name, &self.media_type)),
             Layout::ByRecipient => Path::new(&to.safe_name.directory)

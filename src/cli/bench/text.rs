@@ -28,7 +28,7 @@ pub(super) fn render(report: &BenchReport, is_verbose: bool) -> String {
         report.duration_s,
     );
     text += &if is_verbose { details(report) } else { latency(report) };
-    text += &lateness(report);
+    text += &schedule_warnings(report);
     if is_verbose || report.elections > 0 || !report.node_losses.is_empty() {
         let gap = format_ms(report.max_gap_ms);
         text += &format!("longest gap without a success {gap}, elections {}\n", report.elections);
@@ -97,7 +97,7 @@ fn percentiles(all: &Percentiles) -> String {
 }
 
 /// Says whether an open loop has missed its schedule.
-fn lateness(report: &BenchReport) -> String {
+fn schedule_warnings(report: &BenchReport) -> String {
     let Some(delay) = &report.send_delay_ms else { return String::new() };
     let mut text = String::new();
     if let (true, Some(rate)) = (report.fell_behind, report.rate_rps) {

@@ -6,6 +6,8 @@
 
 use std::future::ready;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, TEST_RUN};
@@ -23,8 +25,6 @@ use super::multipart::Fields;
 use super::{ClientService, HttpResult, request_id};
 use crate::scheduler::Requester;
 use crate::service::Service;
-
-pub use warp::header::headers_cloned as headers;
 
 /// Largest JSON body, in bytes.
 const JSON_BYTES_MAX: u64 = 16 * 1024;
@@ -77,8 +77,13 @@ pub fn allow(allowed: &'static str) -> BoxedFilter<()> {
 }
 
 /// Extracts the connection's [`ClientService`].
-pub fn connection() -> impl Filter<Extract = (ClientService,), Error = Rejection> + Copy {
-    warp::ext::get()
+pub fn connection() -> BoxedFilter<(ClientService,)> {
+    warp::ext::get().boxed()
+}
+
+/// Extracts the request's headers.
+pub fn headers() -> BoxedFilter<(HeaderMap,)> {
+    warp::header::headers_cloned().boxed()
 }
 
 /// Extracts the [`Service`], even while the node is paused.
@@ -143,26 +148,32 @@ pub fn upload() -> BoxedFilter<(Upload,)> {
 
 /// Extracts a small JSON body. It reserves no memory, so it works on an overloaded node.
 pub fn json<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
-    upload().then(|upload| read_json(upload, None)).and_then(or_reject).boxed()
+    small_body().and_then(|body: Bytes| or_reject(parse_json(&body))).boxed()
 }
 
 /// Like [`json`], but an empty body gives the default.
 pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedFilter<(T,)> {
-    upload().then(|upload| read_json(upload, Some(T::default()))).and_then(or_reject).boxed()
+    let parse =
+        |body: Bytes| or_reject(if body.is_empty() { Ok(T::default()) } else { parse_json(&body) });
+    small_body().and_then(parse).boxed()
 }
 
-async fn read_json<T: DeserializeOwned>(upload: Upload, empty: Option<T>) -> HttpResult<T> {
-    let body = upload.read_small(JSON_BYTES_MAX).await?;
-    match empty {
-        Some(default) if body.is_empty() => Ok(default),
-        _ => serde_json::from_slice(&body).map_err(HttpError::invalid("body")),
-    }
+fn small_body() -> BoxedFilter<(Bytes,)> {
+    let read = |upload: Upload| async move { upload.read_small(JSON_BYTES_MAX).await }.boxed();
+    upload().then(read).and_then(or_reject).boxed()
+}
+
+fn parse_json<T: DeserializeOwned>(body: &[u8]) -> HttpResult<T> {
+    serde_json::from_slice(body).map_err(HttpError::invalid("body"))
 }
 
 /// Extracts a multipart form with the fields of `T`: see [`read_form`].
 pub fn form<T: ToSchema>() -> BoxedFilter<(Fields,)> {
-    let known = field_names::<T>();
-    let read = move |service, upload| read_form(service, upload, known.clone());
+    form_with(field_names::<T>())
+}
+
+fn form_with(known: FieldNames) -> BoxedFilter<(Fields,)> {
+    let read = move |service, upload| read_form(service, upload, known.clone()).boxed();
     service().and(upload()).then(read).and_then(or_reject).boxed()
 }
 

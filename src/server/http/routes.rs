@@ -1,5 +1,8 @@
 //! The routes of the client port, as warp filters. Each one matches a path and its methods,
 //! extracts the handler's arguments from left to right (see `filters`), and runs the handler.
+//!
+//! Each new type of filter takes long to compile, the more so the deeper it is. So all paths have
+//! one boxed type, unlike those of `warp::path!`, and so have all handlers.
 
 use std::future::ready;
 use std::sync::LazyLock;
@@ -62,42 +65,37 @@ fn api_routes() -> Vec<Route> {
     let compare = post().and(form::<CompareForm>()).then(compare);
     let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
-    let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
-    let record = path!("api" / "v1" / "records" / String).and(get()).and(query());
-    let run = || path!("api" / "test-runs" / String / ..).boxed();
+    let capacity = allow("GET, POST").and(default_capacity.boxed().or(capacity.boxed()).unify());
+    let get_item = || path!(String).and(get()).boxed();
+    let record = get_item().and(query()).then(records::record);
+    let run = || path::param::<String>();
+    let test_records = run().and(at("records")).and(get()).and(query()).then(test_records);
+    let test_record = run().and(under("records")).and(get_item()).then(test_record);
+    let end_test_run = run().and(at("end")).and(post()).then(end_test_run);
     vec![
-        route("api_commit", path!("api" / "commit").and(write()).then(commit)),
-        route("api_embed", path!("api" / "v1" / "embed").and(embed)),
-        route("api_extract", path!("api" / "v1" / "extract").and(extract)),
-        route("api_mark", path!("api" / "v1" / "mark").and(mark)),
-        route("api_trace", path!("api" / "v1" / "trace").and(trace)),
-        route("api_report", path!("api" / "v1" / "report").and(report)),
-        route("api_recipients", path!("api" / "recipients").and(recipients)),
-        route(
-            "api_delivery",
-            path!("api" / "delivery" / "files").and(batch()).then(delivery::files),
-        ),
-        route("api_delivery", path!("api" / "delivery" / "image").and(delivery_image)),
-        route("api_delivery", path!("api" / "delivery" / "plan").and(batch()).then(delivery::plan)),
-        route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
-        route("api_pixel_digest", path!("api" / "pixel-digest").and(pixel_digest)),
-        route("api_references", path!("api" / "references").and(add_reference)),
-        route("api_references", path!("api" / "references" / "missing").and(missing)),
-        route("api_compare", path!("api" / "compare").and(compare)),
-        route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
-        route(
-            "api_keys",
-            path!("api" / "keys").and(get()).and(query()).then(keys::list_for_readers),
-        ),
-        route(
-            "api_records",
-            path!("api" / "v1" / "records").and(get()).and(query()).then(records::page),
-        ),
-        route("api_records", path!("api" / "last-backup").and(get()).then(records::last_backup)),
-        route("api_record", record.then(records::record)),
-        route("test_run", run().and(path!("records")).and(get()).and(query()).then(test_records)),
-        route("test_run", run().and(path!("records" / String)).and(get()).then(test_record)),
-        route("test_run", run().and(path!("end")).and(post()).then(end_test_run)),
+        route("api_commit", at("api/commit"), write().then(commit)),
+        route("api_embed", at("api/v1/embed"), embed),
+        route("api_extract", at("api/v1/extract"), extract),
+        route("api_mark", at("api/v1/mark"), mark),
+        route("api_trace", at("api/v1/trace"), trace),
+        route("api_report", at("api/v1/report"), report),
+        route("api_recipients", at("api/recipients"), recipients),
+        route("api_delivery", at("api/delivery/files"), batch().then(delivery::files)),
+        route("api_delivery", at("api/delivery/image"), delivery_image),
+        route("api_delivery", at("api/delivery/plan"), batch().then(delivery::plan)),
+        route("api_capacity", at("api/v1/capacity"), capacity),
+        route("api_pixel_digest", at("api/pixel-digest"), pixel_digest),
+        route("api_references", at("api/references"), add_reference),
+        route("api_references", at("api/references/missing"), missing),
+        route("api_compare", at("api/compare"), compare),
+        route("api_dataset", under("api/dataset"), get_item().then(images::dataset)),
+        route("api_keys", at("api/keys"), get().and(query()).then(keys::list_for_readers)),
+        route("api_records", at("api/v1/records"), get().and(query()).then(records::page)),
+        route("api_records", at("api/last-backup"), get().then(records::last_backup)),
+        route("api_record", under("api/v1/records"), record),
+        route("test_run", under("api/test-runs"), test_records),
+        route("test_run", under("api/test-runs"), test_record),
+        route("test_run", under("api/test-runs"), end_test_run),
     ]
 }
 
@@ -111,81 +109,72 @@ fn node_routes() -> Vec<Route> {
         .and(connection())
         .and(warp::ext::get())
         .then(events::events);
+    let history = even_if_paused().and(query()).then(cluster::history);
     let program = allow("GET").and(unpaused_service()).and(stream_permit()).then(program::program);
+    let healthz = even_if_paused().and(query()).and(connection()).then(cluster::healthz);
     vec![
-        route("events", path!("cluster" / "events").and(events)),
-        route(
-            "history",
-            path!("cluster" / "history").and(even_if_paused()).and(query()).then(cluster::history),
-        ),
-        route(
-            "failover",
-            path!("cluster" / "failover").and(even_if_paused()).then(cluster::failover),
-        ),
-        route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
-        route("program", path!("cluster" / "program").and(program)),
-        route("status", path!("api" / "v1" / "status").and(even_if_paused()).then(cluster::status)),
-        route(
-            "healthz",
-            path!("healthz")
-                .and(even_if_paused())
-                .and(query())
-                .and(connection())
-                .then(cluster::healthz),
-        ),
-        route("readyz", path!("readyz").and(get()).and(query()).then(cluster::readyz)),
-        route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
-        route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),
-        route("dashboard", path::end().and(with_headers()).then(dashboard::index)),
-        route("dashboard", path!("page" / String).and(with_headers()).then(dashboard::file)),
-        route(
-            "dashboard",
-            path!("openapi.json").and(with_headers()).and(query()).then(openapi::openapi),
-        ),
+        route("events", at("cluster/events"), events),
+        route("history", at("cluster/history"), history),
+        route("failover", at("cluster/failover"), even_if_paused().then(cluster::failover)),
+        route("node", at("cluster/node"), even_if_paused().then(cluster::node)),
+        route("program", at("cluster/program"), program),
+        route("status", at("api/v1/status"), even_if_paused().then(cluster::status)),
+        route("healthz", at("healthz"), healthz),
+        route("readyz", at("readyz"), get().and(query()).then(cluster::readyz)),
+        route("leaderz", at("leaderz"), get().then(cluster::leaderz)),
+        route("metrics", at("metrics"), even_if_paused().then(cluster::metrics)),
+        route("dashboard", path::end().boxed(), with_headers().then(dashboard::index)),
+        route("dashboard", under("page"), path!(String).and(with_headers()).then(dashboard::file)),
+        route("dashboard", at("openapi.json"), with_headers().and(query()).then(openapi::openapi)),
     ]
 }
 
 fn admin_routes() -> Vec<Route> {
     let get = || allow("GET").and(service()).boxed();
     let post = || allow("POST").and(admin_request()).boxed();
-    let under = |name: &'static str| path("admin").and(path(name)).boxed();
-    let at = |name| under(name).and(path::end()).boxed();
-    let below = |name, action: &'static str| under(name).and(path(action)).and(path::end()).boxed();
     let export = get().and(connection()).and(warp::ext::optional()).and(headers());
     let export = export.and(query()).and(stream_permit()).then(records::export);
     let references = post().and(query()).and(upload()).then(admin::references);
+    let restore_keys = post().and(upload()).then(admin::watermark_keys);
+    let transfer_leader = post().and(optional_json()).then(admin::transfer_leader);
     vec![
-        route("ledger", at("backup").and(export)),
-        route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),
-        route("admin", below("backup", "references").and(references)),
-        route("admin", below("backup", "saved").and(post()).and(json()).then(admin::backup_saved)),
-        route("admin", at("faults").and(post()).and(json()).then(admin::fail)),
-        route(
-            "admin",
-            below("faults", "end").and(post()).and(optional_json()).then(admin::restore),
-        ),
-        route("admin", at("forget").and(post()).and(json()).then(admin::forget)),
-        route("admin", at("invite").and(post()).and(json()).then(admin::invite)),
-        route("admin", at("keys").and(get()).and(query()).then(keys::list)),
-        route(
-            "admin",
-            below("keys", "restore").and(post()).and(upload()).then(admin::watermark_keys),
-        ),
-        route("admin", below("keys", "rotate").and(post()).and(optional_json()).then(keys::rotate)),
-        route("admin", at("members").and(post()).and(json()).then(admin::members)),
-        route(
-            "admin",
-            at("transfer-leader").and(post()).and(optional_json()).then(admin::transfer_leader),
-        ),
+        route("ledger", at("admin/backup"), export),
+        route("admin", at("admin/backup/restore"), post().and(upload()).then(admin::records)),
+        route("admin", at("admin/backup/references"), references),
+        route("admin", at("admin/backup/saved"), post().and(json()).then(admin::backup_saved)),
+        route("admin", at("admin/faults"), post().and(json()).then(admin::fail)),
+        route("admin", at("admin/faults/end"), post().and(optional_json()).then(admin::restore)),
+        route("admin", at("admin/forget"), post().and(json()).then(admin::forget)),
+        route("admin", at("admin/invite"), post().and(json()).then(admin::invite)),
+        route("admin", at("admin/keys"), get().and(query()).then(keys::list)),
+        route("admin", at("admin/keys/restore"), restore_keys),
+        route("admin", at("admin/keys/rotate"), post().and(optional_json()).then(keys::rotate)),
+        route("admin", at("admin/members"), post().and(json()).then(admin::members)),
+        route("admin", at("admin/transfer-leader"), transfer_leader),
     ]
+}
+
+/// Matches the next segments of the path, which `prefix` lists with slashes between them.
+fn under(prefix: &'static str) -> BoxedFilter<()> {
+    prefix.rsplit('/').fold(warp::any().boxed(), |later, segment| path(segment).and(later).boxed())
+}
+
+/// Like [`under`], but the path must end there.
+fn at(rest: &'static str) -> BoxedFilter<()> {
+    under(rest).and(path::end()).boxed()
+}
+
+/// Runs `handler` if `path` matches.
+fn route<F>(label: &'static str, path: BoxedFilter<()>, handler: F) -> Route
+where
+    F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,
+{
+    labelled(label, path.and(handler.boxed()).boxed())
 }
 
 /// Labels the result of `filter`. Converts [`HttpError`] rejections into results, so that warp
 /// tries no other route once the path has matched.
-fn route<F>(label: &'static str, filter: F) -> Route
-where
-    F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,
-{
+fn labelled(label: &'static str, filter: BoxedFilter<(HttpResult,)>) -> Route {
     filter
         .map(move |result| (label, result))
         .or_else(move |rejection: Rejection| {

@@ -29,16 +29,21 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),
 ];
 
-/// Returns one line in `format` for each package that is linked into `package`, including itself.
-fn tree(package: &str, format: &str) -> String {
+/// Returns one line in `format` for each package that `selection` reaches.
+fn cargo_tree(selection: &[&str], format: &str) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"])
-        .args(["--package", package, "--format", format])
+        .args(["tree", "--locked", "--prefix=none", "--format", format])
+        .args(selection)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns one line in `format` for each package that is linked into `package`, including itself.
+fn tree(package: &str, format: &str) -> String {
+    cargo_tree(&["--edges=normal,no-proc-macro", "--package", package], format)
 }
 
 /// Returns the names of all packages that are linked into `package`, including itself.
@@ -52,6 +57,19 @@ fn release_lacks_the_paused_clock_of_tokio() {
     let tree = tree("stegcluster", "{p} {f}");
     let tokio = tree.lines().find(|line| line.starts_with("tokio v")).unwrap();
     assert!(tokio.contains("rt-multi-thread") && !tokio.contains("test-util"), "{tokio}");
+}
+
+/// A feature that only a dev-dependency enables would compile all crates above it again.
+#[test]
+fn tests_reuse_each_crate_that_the_demo_has_compiled() {
+    let packages = |edges: &str| -> BTreeSet<String> {
+        let flags = [edges, "--workspace", "--no-default-features", "--features=tokio/test-util"];
+        let tree = cargo_tree(&flags, "{p} {f}");
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let (demo, tests) = (packages("--edges=normal,build"), packages("--edges=normal,build,dev"));
+    let compiled_again: Vec<_> = demo.difference(&tests).collect();
+    assert!(compiled_again.is_empty(), "the tests enable more features than {compiled_again:?}");
 }
 
 #[test]

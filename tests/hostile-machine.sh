@@ -9,7 +9,9 @@ set -euo pipefail
 [ $# != 0 ] || { echo "usage: tests/hostile-machine.sh COMMAND..." >&2; exit 2; }
 
 scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
+binary=${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/debug/stegcluster
+# Later tests run the binary as other users, so it must not keep the umask below.
+trap 'rm -rf "$scratch"; [ ! -e "$binary" ] || chmod a+rx "$binary"' EXIT
 mkdir -m 555 "$scratch/home"
 mkdir "$scratch/temporary files"
 

@@ -13,6 +13,7 @@ cd "$(dirname "$0")/.."
 read -ra dev <<<"${DEV:?run this script through make}"
 read -ra with_huge_pages <<<"env ${HUGE_PAGES:-}"
 target_dir=${CARGO_TARGET_DIR:-target}
+dev_binary=$target_dir/debug/stegcluster
 tools_dir=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/stegcluster/tools
 
 # cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, or
@@ -57,38 +58,38 @@ everyday() {
 }
 
 slow() {
-  local name skips=()
-  echo "test-slow 1/3: docs/read_stego.py"
+  echo "test-slow 1/4: docs/read_stego.py"
   ./tests/python.sh "$target_dir/tmp/reader" tests/it/reader.txt \
     || echo 'set-up: going on; the test that needs these packages will be skipped'
   "${runner[@]}" --test it -- $python_test
-  echo "test-slow 2/3: the other tests with real nodes"
-  for name in "${main_cluster_tests[@]}" "${guide_tests[@]}"; do skips+=(--skip "$name"); done
-  "${runner[@]}" --test cluster -- "${skips[@]}"
-  echo "test-slow 3/3: the end-to-end tests, and meanwhile the simulation"
   # Nothing goes through this pipe. It runs both at once, fails if either fails, and lets Ctrl-C
   # end both, which a background job would ignore.
-  simulation_in_idle_time >&2 | end_to_end
-}
-
-end_to_end() {
-  local binary=$target_dir/debug/stegcluster
-  echo "end-to-end 1/3: check the responses against the OpenAPI description"
-  ./tests/e2e/api/run.sh "$binary" "$tools_dir"
-  echo "end-to-end 2/3: the dashboard in Chromium, and the reader in WebKit"
-  ./tests/e2e/browser/run.sh "$binary"
+  in_idle_time >&2 | with_real_nodes
+  echo "test-slow 4/4: the reader in WebKit"
   if make --no-print-directory reader; then
-    ./tests/e2e/browser/run.sh "$binary" "$target_dir/stegcluster-reader.html" quick
+    ./tests/e2e/browser/run.sh "$dev_binary" "$target_dir/stegcluster-reader.html" quick
   else
     (. tests/skip.sh && skip e2e/browser/reader 'The reader cannot be built; the lines above say why.')
   fi
-  echo "end-to-end 3/3: clients without retries"
-  ./tests/e2e/outside/run.sh "$binary"
 }
 
-# The simulation has its own clock, so it can take whatever CPU time the real nodes leave idle.
-simulation_in_idle_time() {
-  echo "simulation: scenarios, mutation tests and ${STEGCLUSTER_SIM_RUNS:-2000} seeds"
+with_real_nodes() {
+  local name skips=()
+  echo "test-slow 2/4: the other tests with real nodes"
+  for name in "${main_cluster_tests[@]}" "${guide_tests[@]}"; do skips+=(--skip "$name"); done
+  "${runner[@]}" --test cluster -- "${skips[@]}"
+  echo "test-slow 3/4: the OpenAPI description, the dashboard in Chromium, and clients without retries"
+  ./tests/e2e/api/run.sh "$dev_binary" "$tools_dir"
+  ./tests/e2e/browser/run.sh "$dev_binary"
+  ./tests/e2e/outside/run.sh "$dev_binary"
+}
+
+# The compiler and the simulation ignore the real clock, so they can take whatever CPU time the real
+# nodes leave idle.
+in_idle_time() {
+  echo "meanwhile: build the reader; simulate scenarios, mutations and ${STEGCLUSTER_SIM_RUNS:-2000} seeds"
+  # The last step repeats a build that fails, and reports it.
+  nice -n 19 make reader &>/dev/null || true
   nice -n 19 "${runner[@]}" "${simulation_flags[@]}"
 }
 

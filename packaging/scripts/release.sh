@@ -12,6 +12,7 @@
 #   deb         installs, crashes, upgrades and purges the Debian package under systemd
 #   container   tests the image and compose.yaml in podman
 #   kubernetes  tests the StatefulSet on a real control plane
+#   hostile     runs the demo and the everyday tests as on a stranger's machine
 #   sim         runs the simulation with 2,000 seeds
 #   cases       runs each executable file in the subdirectories of CASES, as a step of its own
 #
@@ -25,7 +26,7 @@ trap 'exit 130' INT
 
 # The previous release, from which `upgrade` and `deb` start.
 OLD_COMMIT=149bab67
-ALL_STEPS="static guide upgrade reader pictures arm64 package deb container kubernetes sim"
+ALL_STEPS="static guide upgrade reader pictures arm64 package deb container kubernetes hostile sim"
 
 setup=packaging/scripts/setup.sh
 target_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -107,6 +108,13 @@ step_kubernetes() {
   tests/packaging/kubernetes-lab.sh "$binary" ./tests/packaging/kubernetes.sh
 }
 
+step_hostile() {
+  $setup demo jq python
+  cargo fetch --locked
+  # Most strangers have no cargo-nextest.
+  tests/hostile-machine.sh make demo test HAS_NEXTEST=
+}
+
 step_sim() { STEGCLUSTER_SIM_RUNS=2000 tests/run.sh simulation; }
 
 # The step of a case is named by its path below CASES.
@@ -125,7 +133,7 @@ list_cases() {
   done
 }
 
-tests_the_binary() { [[ $1 != static && $1 != arm64 && $1 != package && $1 != sim ]]; }
+tests_the_binary() { [[ " static arm64 package hostile sim " != *" $1 "* ]]; }
 
 steps=()
 for step in ${STEPS:-$ALL_STEPS ${CASES:+cases}}; do

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
-use stegcluster_api::record::escape_invisible;
+pub use stegcluster_api::record::EscapedPath;
 use stegcluster_delivery::selection;
 use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
 pub use stegcluster_platform::draft::parent_dir;
@@ -18,18 +18,6 @@ use zeroize::Zeroizing;
 
 /// The file name that stands for standard input or output.
 pub const STDIO: &str = "-";
-
-/// Formats paths for messages. Use it instead of [`Path::display`]: file names are untrusted.
-pub trait EscapedPath {
-    /// Returns the path with all control, bidirectional and invisible characters escaped.
-    fn escaped(&self) -> String;
-}
-
-impl EscapedPath for Path {
-    fn escaped(&self) -> String {
-        escape_invisible(&self.to_string_lossy())
-    }
-}
 
 /// Returns true if `path` is `-`.
 pub fn is_stdio(path: &Path) -> bool {

@@ -1,5 +1,7 @@
 //! Finds and escapes the characters that could hide or reorder a part of a text.
 
+use std::path::Path;
+
 use stegcluster_types::is_invisible;
 
 const ESCAPE_START: &str = "\\u{";
@@ -42,6 +44,18 @@ pub fn escape_invisible(text: &str) -> String {
 pub fn in_message(text: &dyn std::fmt::Display) -> String {
     let text = text.to_string();
     if text.contains([';', '`']) { text.replace(' ', "\u{a0}") } else { text }
+}
+
+/// Formats paths for messages. Use it instead of [`Path::display`]: file names are untrusted.
+pub trait EscapedPath {
+    /// Returns the path with all control, bidirectional and invisible characters escaped.
+    fn escaped(&self) -> String;
+}
+
+impl EscapedPath for Path {
+    fn escaped(&self) -> String {
+        escape_invisible(&self.to_string_lossy())
+    }
 }
 
 /// Like [`escape_invisible`], but also escapes all joiners.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
-pub use self::invisible::{classify_chars, escape_invisible, in_message, is_joiner};
+pub use self::invisible::{EscapedPath, classify_chars, escape_invisible, in_message, is_joiner};
 pub use self::mark::{Commitments, Erasure, KeyId, MarkOptions, Parent, Watermark, WatermarkId};
 pub(crate) use self::name::serialize_shown;
 pub use self::name::{NameError, Person, Recipient, Title, folded};

@@ -19,12 +19,12 @@ mod kill_leader;
 mod ledger;
 mod on_demand;
 mod output;
-mod process;
 pub mod reference;
 mod run_report;
 mod serve;
 mod status;
 mod stop;
+mod supervisor;
 
 use std::any::TypeId;
 use std::path::PathBuf;
@@ -111,9 +111,9 @@ enum HiddenCommand {
     #[command(hide = true)]
     Generate(reference::GenerateArgs),
     #[command(name = "_freeze", hide = true)]
-    Freeze(process::FreezeArgs),
+    Freeze(supervisor::FreezeArgs),
     #[command(name = "_restart", hide = true)]
-    Restart(process::RestartArgs),
+    Restart(supervisor::RestartArgs),
     #[command(name = "_node", hide = true)]
     Node(on_demand::node::NodeArgs),
 }
@@ -213,8 +213,8 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     }
     match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
-        Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
-        Ok(HiddenCommand::Restart(args)) => process::restart(args),
+        Ok(HiddenCommand::Freeze(args)) => supervisor::freeze(&args),
+        Ok(HiddenCommand::Restart(args)) => supervisor::restart(args),
         Ok(HiddenCommand::Node(args)) => on_demand::node::run(&args, serve::run_on_demand),
         Err(_) => match Cli::from_arg_matches(&matches) {
             Ok(cli) => cli.command.run(),

@@ -18,12 +18,13 @@ use stegcluster_config::ledger::{LedgerNode, Situation};
 use stegcluster_config::stored::{NodeData, inspect};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
+use stegcluster_platform::process;
 use stegcluster_platform::step::{NodeRef, PACKAGE_HOME, Runner, Step};
 
 use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;
 use crate::on_demand::claim::{self, ClaimState};
-use crate::{exit, output, process};
+use crate::{exit, output};
 
 /// Stop the node on this machine
 ///

@@ -13,6 +13,7 @@ pub mod executable;
 pub mod local_node;
 pub mod net;
 pub mod observe;
+pub mod process;
 pub mod rt;
 #[cfg(feature = "simulation")]
 pub mod sim;

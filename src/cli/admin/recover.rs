@@ -19,6 +19,7 @@ use stegcluster_config::ledger::{KnownLedger, LedgerNode};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_ops::client::{Client, Provenance, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::process;
 use stegcluster_platform::step::{NodeRef, Step};
 use stegcluster_server::node::recovery::recover::{self, SurvivingNode, accept_corruption};
 
@@ -29,7 +30,6 @@ use crate::files::EscapedPath as _;
 use crate::flags::servers::{AuthArgs, ServersArgs};
 use crate::output::term::Style;
 use crate::output::{self, term};
-use crate::process;
 
 /// Make a new cluster from one node, if most nodes are lost
 ///

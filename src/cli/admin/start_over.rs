@@ -14,13 +14,14 @@ use stegcluster_config::ledger::choice::Reason;
 use stegcluster_config::ledger::current::Current;
 use stegcluster_config::stored::{default_nodes, inspect};
 use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_platform::process;
 use stegcluster_platform::step::{NodeRef, Runner, Step};
 
 use crate::choice::{for_change, situation};
 use crate::exit;
 use crate::files::EscapedPath as _;
+use crate::output;
 use crate::output::term::Style;
-use crate::{output, process};
 
 /// Move a node's data away, to begin or join another cluster
 ///

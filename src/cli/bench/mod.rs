@@ -22,6 +22,7 @@ use stegcluster_ops::load::{
     self, BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, Pacing, Secret,
     TestData, Verdict,
 };
+use stegcluster_platform::process;
 use stegcluster_types::Method;
 
 use crate::exit;
@@ -30,7 +31,7 @@ use crate::flags::servers::{OUTAGE_TIMEOUT, Target, TargetArgs, in_test_run};
 use crate::image::passphrase;
 use crate::run_report::bench::Attempts;
 use crate::run_report::{self, ReportArgs};
-use crate::{files, interrupt, output, process};
+use crate::{files, interrupt, output};
 
 /// Default number of clients for a closed loop.
 const CLIENTS_CLOSED: u32 = 20;

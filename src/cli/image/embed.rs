@@ -8,6 +8,7 @@ use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_imaging::metadata::{MetadataPolicy, OutputKind};
 use stegcluster_ops::advice::warning_text;
+use stegcluster_platform::process;
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use stegcluster_stego::{
     Codec, CoverCache, CoverNeeds, EmbedKind, EmbedOutcome, EmbedParams, EmbedWarning, Passphrase,
@@ -20,8 +21,8 @@ use super::failure;
 use super::passphrase::{self, NewPassphrase, PassphraseArgs, PassphraseSource};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, is_stdio};
+use crate::output;
 use crate::output::destination::Destination;
-use crate::{output, process};
 
 /// The size of the random seed, from which the salt and the nonce derive.
 const SEED_BYTES: usize = 32;

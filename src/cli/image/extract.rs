@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
+use stegcluster_platform::process;
 use stegcluster_stego::{
     Codec, CoverCache, Passphrase, Secret, StegoError, output_name, sniff_mime,
 };
@@ -14,8 +15,8 @@ use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use crate::exit;
 use crate::files::{self, EscapedPath as _, base_name, read_image};
+use crate::output;
 use crate::output::destination::Destination;
-use crate::{output, process};
 
 /// Extract the embedded file from a stego image
 ///

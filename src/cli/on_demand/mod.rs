@@ -28,6 +28,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::draft::create_private_dir;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
 use stegcluster_platform::observe::log;
+use stegcluster_platform::process;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::step::{NodeRef, Step};
 
@@ -35,7 +36,7 @@ use self::claim::{Claim, ClaimState};
 use self::node::{NodeArgs, NodeProcess};
 use crate::choice::name_ledger;
 use crate::files::EscapedPath as _;
-use crate::{output, process};
+use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a `serve` that has just been started may take to announce its node.

@@ -5,8 +5,7 @@
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits::{CLIENT_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
 use stegcluster_imaging::subprocess;
-
-use crate::process;
+use stegcluster_platform::process;
 
 /// The file descriptors of RocksDB (512), and a reserve.
 const OTHER_FILES: usize = 512 + 128;

@@ -16,11 +16,12 @@ use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind, NODES_MAX};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 use stegcluster_platform::local_node::{self, LocalNode, ProcessKind};
+use stegcluster_platform::process;
 use stegcluster_platform::step::{NodeRef, Step};
 
 use crate::exit;
 use crate::files::EscapedPath as _;
-use crate::{interrupt, output, process};
+use crate::{interrupt, output};
 
 /// How long the nodes may take to open their data, and to elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

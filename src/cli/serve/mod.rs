@@ -14,12 +14,14 @@ use stegcluster_config::{Layer, Lifetime, ServeConfig, Settings, Source, datadir
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::local_node::ProcessKind;
 use stegcluster_platform::observe::log::{self, LogFilter, LogOutput};
+use stegcluster_platform::process;
 use stegcluster_platform::step::Runner;
 use stegcluster_server::node::{self, ExitReason, ServeError, old_data};
 
 use crate::exit;
 use crate::flags::environment;
-use crate::{on_demand, output, process};
+use crate::supervisor::{Restart, supervise};
+use crate::{on_demand, output};
 
 /// Run a node
 ///
@@ -132,7 +134,7 @@ impl ProcessRole {
 /// Runs the node, or prints its configuration.
 pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if process::is_process_1() {
-        return process::supervise(process::Restart::Never);
+        return supervise(Restart::Never);
     }
     let mut flags = args.settings.clone();
     for assignment in &args.set {
@@ -185,7 +187,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
             if !args.unannounced {
                 node::announce(ProcessKind::Supervisor, config);
             }
-            return process::supervise(process::Restart::AfterCrash { listen: config.listen });
+            return supervise(Restart::AfterCrash { listen: config.listen });
         }
         ProcessRole::SupervisedNode => process::exit_with_parent(),
         ProcessRole::Node => {}

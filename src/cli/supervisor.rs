@@ -1,5 +1,5 @@
-//! Process management: the supervisor, process hardening, and the hidden commands that freeze or
-//! restart a node during a drill.
+//! The processes beside a node: its supervisor, which acts on its exit code, and the hidden commands
+//! that freeze or restart it during a drill.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -11,15 +11,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use rustix::io::{Errno, retry_on_intr};
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit,
-    test_kill_process, wait,
-};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use stegcluster_config::resolve::RESTART_VARIABLE;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::auth::access::{INHERITED_TOKEN_VARIABLE, local_token};
 use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::process::terminate;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, net};
 use stegcluster_server::node::restart::{REQUESTED_CRASH, same_node};
@@ -36,21 +34,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 /// Uptime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
-/// A node that does not stop kills itself before this time.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// A node that restarts in place forgets that it should stop, so the signal is repeated.
-const SIGNAL_INTERVAL: Duration = Duration::from_millis(500);
-const STOP_POLL: Duration = Duration::from_millis(2);
-
-/// Returns true if this is process 1 of its namespace, as in a container. Such a process must not
-/// be the node.
-///
-/// Linux drops a SIGKILL or SIGSTOP that is sent to process 1 from its own namespace
-/// (`pid_namespaces(7)`). So that node could not crash or freeze in a drill, nor kill itself when
-/// its disk hangs.
-pub fn is_process_1() -> bool {
-    getpid().is_init()
-}
 
 /// When the supervisor starts the node again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -124,51 +107,6 @@ pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
     Ok(exit::FAILED)
 }
 
-/// Asks a node or a supervisor to stop.
-pub fn terminate(node: Pid) {
-    // Ignore errors: the node may have just exited.
-    let _ = kill_process(node, Signal::TERM);
-    // A frozen node handles the signal only once it runs again.
-    let _ = kill_process(node, Signal::CONT);
-}
-
-/// Stops the `processes` in their order, and waits until they are gone. Returns one that survives.
-pub fn terminate_all(mut processes: Vec<Pid>) -> Option<Pid> {
-    let started = clock::now();
-    let mut signalled: Option<clock::Instant> = None;
-    while !processes.is_empty() && started.elapsed() < STOP_TIMEOUT {
-        if signalled.is_none_or(|at| at.elapsed() >= SIGNAL_INTERVAL) {
-            processes.iter().copied().for_each(terminate);
-            signalled = Some(clock::now());
-        }
-        sleep_blocking(STOP_POLL);
-        processes.retain(|pid| !has_exited(*pid));
-    }
-    processes.first().copied()
-}
-
-/// Returns true once the process has closed its files, even if its parent has not reaped it yet.
-pub fn has_exited(pid: Pid) -> bool {
-    // A pidfd becomes readable when the last thread has ended, whatever `/proc` hides
-    // (`pidfd_open(2)`).
-    #[cfg(target_os = "linux")]
-    if let Ok(process) = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()) {
-        use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        let mut processes = [PollFd::new(&process, PollFlags::IN)];
-        return poll(&mut processes, Some(&Timespec::default())) == Ok(1);
-    }
-    test_kill_process(pid) == Err(Errno::SRCH)
-}
-
-/// Waits until `has_stopped` returns true, but no longer than a node may take to stop after work
-/// of at most `work_time`.
-pub fn wait_until(work_time: Duration, mut has_stopped: impl FnMut() -> bool) {
-    let started = clock::now();
-    while !has_stopped() && started.elapsed() < work_time + STOP_TIMEOUT {
-        sleep_blocking(STOP_POLL);
-    }
-}
-
 /// Waits until `node` exits. Meanwhile reaps the orphans that process 1 inherits.
 fn wait_for(node: Pid) -> std::io::Result<ExitStatus> {
     loop {
@@ -195,75 +133,6 @@ fn start(restart: Restart, attempt: u64, port: Option<&TcpListener>) -> anyhow::
         command.stdin(OwnedFd::from(port));
     }
     Ok(Pid::from_child(&command.spawn().context("the node cannot be started")?))
-}
-
-/// Arranges for this process to receive SIGTERM when its parent dies. Linux only.
-pub fn exit_with_parent() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        tracing::warn!(
-            machine_lacks = "prctl", cause = %error,
-            "the node would outlive a killed supervisor"
-        );
-    }
-}
-
-/// Disables core dumps, and stops non-root processes from tracing this one or reading its memory
-/// (prctl(2), `PR_SET_DUMPABLE`). `exec` resets that flag. Failures are logged as warnings.
-pub fn disable_core_dumps() {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-        if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-            tracing::warn!(
-                machine_lacks = "prctl", cause = %error,
-                "this process's memory can be dumped"
-            );
-        }
-    }
-    // `RLIMIT_CORE` also covers platforms without `PR_SET_DUMPABLE`.
-    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
-        tracing::warn!(
-            machine_lacks = "setrlimit", cause = %error,
-            "core dumps cannot be turned off"
-        );
-    }
-}
-
-/// Disables transparent huge pages, unless the system gives them only to memory that asks for them.
-/// Our allocator asks only for large buffers. Anywhere else, one written byte could make 2 MiB
-/// resident, and no limit could count that memory.
-pub fn restrict_huge_pages() {
-    #[cfg(target_os = "linux")]
-    {
-        let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-        if setting.is_ok_and(|modes| modes.contains("[madvise]")) {
-            return;
-        }
-        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-            tracing::warn!(
-                machine_lacks = "prctl", cause = %error,
-                "huge pages stay on, so this node may exceed memory_mib"
-            );
-        }
-    }
-}
-
-/// Sets the umask to 077, so that new files are private to this user.
-pub fn restrict_umask() {
-    use rustix::fs::Mode;
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
-}
-
-/// Raises the soft limit on open files to the hard limit.
-pub fn raise_fd_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(
-            machine_lacks = "setrlimit", cause = %error,
-            "cannot raise the limit of open files"
-        );
-    }
 }
 
 /// Stop a process, and resume it later
@@ -308,18 +177,4 @@ pub fn restart(args: RestartArgs) -> anyhow::Result<exit::Code> {
     sleep_blocking(Duration::from_millis(args.ms));
     Err(stegcluster_server::node::restart::exec(args.arguments))
         .context("the node cannot start again")
-}
-
-#[cfg(all(test, target_os = "linux"))]
-mod tests {
-    use rustix::process::{DumpableBehavior, dumpable_behavior};
-
-    use super::*;
-
-    #[test]
-    fn core_dumps_are_disabled() {
-        disable_core_dumps();
-        assert_eq!(dumpable_behavior().unwrap(), DumpableBehavior::NotDumpable);
-        assert_eq!(getrlimit(Resource::Core).maximum, Some(0));
-    }
 }

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Signal, geteuid, kill_process, test_kill_process};
 use serde::Serialize;
 use stegcluster_api::cluster::{NodeStatus, split_addr};
+use stegcluster_config::claim::{self, ClaimState};
 use stegcluster_config::datadir::DataDir;
 use stegcluster_config::ledger::choice::{Choice, NoChoice, Purpose, Reason};
 use stegcluster_config::ledger::{LedgerNode, Situation};
@@ -23,7 +24,6 @@ use stegcluster_platform::step::{NodeRef, PACKAGE_HOME, Runner, Step};
 
 use crate::choice::{on_this_machine, situation};
 use crate::files::EscapedPath as _;
-use crate::on_demand::claim::{self, ClaimState};
 use crate::{exit, output};
 
 /// Stop the node on this machine

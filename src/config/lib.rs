@@ -10,6 +10,7 @@
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
+pub mod claim;
 pub mod datadir;
 mod defaults;
 mod error;

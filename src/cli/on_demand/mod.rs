@@ -5,9 +5,8 @@
 //! begin one.
 //!
 //! `config::on_demand` decides whether that is allowed. `node` is the node's process, which all
-//! commands share, and `claim` keeps it running for as long as one of them does.
+//! commands share, and `config::claim` keeps it running for as long as one of them does.
 
-pub mod claim;
 pub mod node;
 
 use std::path::Path;
@@ -16,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
 use stegcluster_api::limits::SCRUB_TIMEOUT;
+use stegcluster_config::claim::{self, Claim, ClaimState};
 use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_config::ledger::choice::{Choice, Purpose, Reason};
 use stegcluster_config::ledger::current::Current;
@@ -32,7 +32,6 @@ use stegcluster_platform::process;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::step::{NodeRef, Step};
 
-use self::claim::{Claim, ClaimState};
 use self::node::{NodeArgs, NodeProcess};
 use crate::choice::name_ledger;
 use crate::files::EscapedPath as _;

@@ -9,13 +9,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use stegcluster_api::ident::NodeName;
-use stegcluster_config::{Layer, ServeConfig, on_demand, resolve};
+use stegcluster_config::{Layer, ServeConfig, claim, on_demand, resolve};
 use stegcluster_platform::auth::access::INHERITED_TOKEN_VARIABLE;
 use stegcluster_platform::executable;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::step::{NodeRef, Step};
 
-use super::claim;
 use crate::exit;
 use crate::flags::environment;
 

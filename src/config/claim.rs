@@ -24,6 +24,7 @@ pub struct Claim {
 /// What the locks on a data directory show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClaimState {
+    /// Nobody has a lock.
     Free,
     /// A command needs the node.
     Held,

@@ -16,4 +16,5 @@ pub mod measurement;
 pub mod members;
 pub mod own_node;
 pub mod quorum;
+pub mod running_node;
 mod stranger;

@@ -4,10 +4,9 @@
 use anyhow::{Result, ensure};
 use stegcluster_config::resolve::ResolvedConfig;
 use stegcluster_config::stored::inspect;
+use stegcluster_ops::running_node::RunningNode;
 use stegcluster_platform::step::{NodeRef, Runner, Step};
 use stegcluster_server::node::preflight;
-
-use crate::stop::RunningNode;
 
 /// Stops the node that runs in the data directory of `resolved`, if there is one.
 ///
@@ -33,5 +32,5 @@ pub(super) fn stop_old_node(resolved: &ResolvedConfig) -> Result<()> {
     resolved.check_start()?;
     super::check_owner(config)?;
     preflight::check(config, old.as_ref().map(RunningNode::port))?;
-    old.as_ref().map_or(Ok(()), RunningNode::stop)
+    Ok(old.as_ref().map_or(Ok(()), RunningNode::stop)?)
 }

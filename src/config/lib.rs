@@ -21,6 +21,7 @@ mod layer;
 pub mod ledger;
 pub mod nodes;
 pub mod on_demand;
+pub mod original_list;
 mod package;
 mod phase1;
 mod refusal;

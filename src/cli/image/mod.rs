@@ -1,5 +1,5 @@
 //! The commands that work on images. Each has its own module. `batch` runs a command on many files,
-//! `original_list` reads the list of originals of version 0.7.0, and `passphrase` gets a passphrase.
+//! and `passphrase` gets a passphrase.
 
 mod batch;
 pub mod capacity;
@@ -7,7 +7,6 @@ pub mod embed;
 pub mod extract;
 pub mod failure;
 pub mod mark;
-pub mod original_list;
 pub mod passphrase;
 pub mod reader;
 pub mod trace;

@@ -7,11 +7,11 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 use stegcluster_api::shell_word;
+use stegcluster_config::original_list::{ForgottenPaths, OriginalList};
 
 use crate::exit;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
-use crate::image::original_list::{ForgottenPaths, OriginalList};
 use crate::output;
 
 /// Erase a recipient's name from every node's disk and from later backups

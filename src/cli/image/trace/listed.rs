@@ -14,6 +14,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::problem::Code;
+use stegcluster_config::original_list::{ListedOriginal, OriginalList};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_ops::client::{Client, ClientError, RetryError};
@@ -24,7 +25,6 @@ use stegcluster_types::Digest;
 use super::references;
 use crate::files::EscapedPath as _;
 use crate::flags::servers::image_client;
-use crate::image::original_list::{ListedOriginal, OriginalList};
 use crate::{files, interrupt, output};
 
 /// This file beside the list has the [`stamp`] of each listed file that no longer has its pixels.
@@ -65,7 +65,7 @@ fn send(list: &OriginalList, node: &Client, consistency: Consistency) -> Result<
     let present = needed.filter_map(|entry| Some((entry, stamp(entry)?)));
     let waiting = present.filter(|(_, stamp)| !changed.contains(stamp)).collect_vec();
     if waiting.is_empty() {
-        return list.delete_cache();
+        return Ok(list.delete_cache()?);
     }
     output::eprint(&format!(
         "sending {} that an earlier version has listed to your node",
@@ -106,7 +106,7 @@ fn send(list: &OriginalList, node: &Client, consistency: Consistency) -> Result<
             example.path.escaped()
         ));
     }
-    list.delete_cache()
+    Ok(list.delete_cache()?)
 }
 
 fn is_about_the_file(error: &RetryError) -> bool {

@@ -7,29 +7,39 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
 use itertools::Itertools as _;
-use stegcluster_api::record::{NameSearch, Occurrence, Recipient};
-use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_api::record::{EscapedPath as _, NameSearch, Occurrence, Recipient};
+use stegcluster_platform::draft::{self, Existing, PRIVATE_MODE, parent_dir};
 use stegcluster_types::Digest;
 
-use crate::files::{EscapedPath as _, ReadError, parent_dir};
-use crate::output::destination::Destination;
+use crate::user_dirs::UserDirs;
 
 /// The list's path in the state directory.
 const LIST_FILE: &str = "originals/list";
 /// The path of the old cache of the originals' keypoints, in the user's cache directory.
 const CACHE_DIR: &str = "originals";
 
+/// A failed access to the list or its cache.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {action} {}: {cause}", path.escaped())]
+pub struct ListError {
+    action: &'static str,
+    path: PathBuf,
+    cause: io::Error,
+}
+
+type Result<T> = std::result::Result<T, ListError>;
+
 /// Where a file was when copies were marked from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedOriginal {
     /// The absolute path, without symbolic links.
     pub path: PathBuf,
+    /// The digest of the file.
     pub sha256: Digest,
     /// The id of its reference. It is the SHA-256 again, if the record is too old to have a pixel
     /// digest.
@@ -56,6 +66,7 @@ impl ListedOriginal {
 /// What an erasure has done to the list.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ForgottenPaths {
+    /// The number of paths that were removed.
     pub dropped: usize,
     /// The paths that stay, although they may spell the name differently.
     pub similar: Vec<PathBuf>,
@@ -86,14 +97,18 @@ impl OriginalList {
                 Ok(list.split(|&byte| byte == 0).filter_map(ListedOriginal::parse).collect())
             }
             Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            Err(cause) => Err(ReadError::Io { path: self.file.clone(), cause }.into()),
+            Err(cause) => Err(self.error("read", cause)),
         }
     }
 
     /// Deletes the cache of keypoints that belonged to the list. Nothing reads it any more.
     pub fn delete_cache(&self) -> Result<()> {
         let Some(dir) = self.cache.as_ref().filter(|dir| dir.exists()) else { return Ok(()) };
-        fs::remove_dir_all(dir).with_context(|| format!("cannot delete {}", dir.escaped()))
+        fs::remove_dir_all(dir).map_err(|cause| ListError {
+            action: "delete",
+            path: dir.clone(),
+            cause,
+        })
     }
 
     /// Removes each path that has `name` as whole words, by the rule for titles. Also deletes the
@@ -132,14 +147,19 @@ impl OriginalList {
         let lock = || {
             let lock = File::open(self.dir())?;
             lock.lock()?;
-            anyhow::Ok(lock)
+            Ok(lock)
         };
-        lock().with_context(|| format!("cannot write {}", self.file.escaped()))
+        lock().map_err(|cause| self.error("write", cause))
     }
 
     fn write(&self, entries: &[ListedOriginal]) -> Result<()> {
         let list = entries.iter().flat_map(ListedOriginal::to_bytes).collect_vec();
-        Destination::open(&self.file, true)?.private().write(&list)
+        draft::write(&self.file, PRIVATE_MODE, &list, Existing::Replace)
+            .map_err(|cause| self.error("write", cause))
+    }
+
+    fn error(&self, action: &'static str, cause: io::Error) -> ListError {
+        ListError { action, path: self.file.clone(), cause }
     }
 }
 
@@ -161,7 +181,7 @@ mod tests {
     #[test]
     fn list_of_the_last_release_is_read() {
         let file =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/0.7.0/originals.list");
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/0.7.0/originals.list");
         let [entry] = &OriginalList { file, cache: None }.read().unwrap()[..] else { panic!() };
         assert!(entry.path.ends_with("original.jpg") && entry.sha256 != entry.pixel_digest);
     }

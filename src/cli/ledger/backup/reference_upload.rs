@@ -4,11 +4,9 @@ use anyhow::Result;
 use stegcluster_api::backup::RestoreReferencesResponse;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{REFERENCE_BYTES_MAX, RESTORE_REFERENCES_BYTES_MAX};
-use stegcluster_cluster::ledger::backup::ReferenceLine;
+use stegcluster_cluster::ledger::backup::{BackupOpener, ReferenceLine};
 use stegcluster_cluster::peer::parts;
 use stegcluster_ops::client::Client;
-
-use super::verify::BackupOpener;
 
 /// A page is sent once it has this size. The largest line of a backup still fits in after that.
 const PAGE_BYTES: usize = RESTORE_REFERENCES_BYTES_MAX - REFERENCE_BYTES_MAX * 5 / 4;

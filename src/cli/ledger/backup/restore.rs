@@ -12,12 +12,11 @@ use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use stegcluster_api::record::Record;
-use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary, Entry};
+use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupOpener, BackupSummary, Entry};
 use stegcluster_ops::client::Client;
 
 use super::note_backup;
 use super::reference_upload::ReferenceUpload;
-use super::verify::BackupOpener;
 use crate::exit;
 use crate::files::{EscapedPath as _, is_stdio, pipe_buffer};
 use crate::flags::servers::{ServersArgs, connect, require_quorum};
@@ -99,7 +98,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     // With --partial, a wrong secret leaves the references to the cluster.
     let mut opener = BackupOpener::Sealed;
-    require(BackupOpener::new(&header, &args.file, args.secret_file.as_deref()).and_then(|new| {
+    let opened = BackupOpener::new(&header, &args.file, args.secret_file.as_deref());
+    require(opened.map_err(anyhow::Error::from).and_then(|new| {
         opener = new;
         restore_keys(&client, &header, &opener)
     }))?;

@@ -9,11 +9,9 @@ use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_cluster::ledger::backup::{
-    self, BackupHeader, BackupSummary, Entry, ReferenceCounts, ReferenceLine, SavedHead,
-    open_reference,
+    self, BackupHeader, BackupOpener, BackupSummary, Entry, ReferenceCounts, ReferenceLine,
+    SavedHead,
 };
-use stegcluster_cluster::watermark_key::WatermarkKey;
-use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_server::ReferenceFile;
 use stegcluster_types::Digest;
 
@@ -103,7 +101,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
             }
             (Entry::Reference(line), _) => {
                 let known = opener.take().map_or_else(|| open(header), Ok)?;
-                opener.insert(known).check(&line)?;
+                check_reference(opener.insert(known), &line)?;
             }
         }
         anyhow::Ok(())
@@ -229,62 +227,11 @@ pub fn describe_references(counts: ReferenceCounts) -> Option<String> {
     }
 }
 
-/// Reads the keys and the references of one backup, as far as their secret is at hand.
-pub enum BackupOpener {
-    /// They are not encrypted.
-    Plain,
-    WithSecret(ClusterSecret),
-    /// Only a cluster with their secret can decrypt them.
-    Sealed,
-}
-
-impl BackupOpener {
-    /// Reads the secret of the `backup` with this `header`. Its file may be a pipe, so call this once.
-    pub fn new(header: &BackupHeader, backup: &Path, secret_file: Option<&Path>) -> Result<Self> {
-        let Some(fingerprint) = header.needed_secret() else { return Ok(Self::Plain) };
-        let beside = secret_beside(backup, fingerprint);
-        let Some(file) = secret_file.or(beside.as_deref()) else { return Ok(Self::Sealed) };
-        ClusterSecret::read_matching(file, fingerprint)
-            .map(Self::WithSecret)
-            .context("the watermark keys need the secret that the backup was made with")
-    }
-
-    /// Returns the watermark keys in `header`, or `None` if they stay sealed.
-    pub fn keys(&self, header: &BackupHeader) -> Result<Option<Vec<WatermarkKey>>> {
-        let secret = match self {
-            Self::Plain => &ClusterSecret::public(),
-            Self::WithSecret(secret) => secret,
-            Self::Sealed => return Ok(None),
-        };
-        let keys = WatermarkKey::open_all(&header.watermark_keys, &header.key_ids, secret);
-        keys.map(Some).context("the backup's watermark keys were changed: they do not decrypt")
-    }
-
-    /// Returns the reference's file, or its sealed form. Returns `None` if the line was changed.
-    pub fn reference(&self, line: &ReferenceLine<'_>) -> Option<Vec<u8>> {
-        match self {
-            Self::Plain | Self::Sealed => line.decode(),
-            Self::WithSecret(secret) => open_reference(line.id, &line.decode()?, secret),
-        }
-    }
-
-    fn check(&self, line: &ReferenceLine<'_>) -> Result<()> {
-        let is_intact = |bytes: Vec<u8>| {
-            matches!(self, Self::Sealed) || ReferenceFile::parse(line.id, bytes.into()).is_ok()
-        };
-        ensure!(
-            self.reference(line).is_some_and(is_intact),
-            "the reference {} was changed",
-            line.id
-        );
-        Ok(())
-    }
-}
-
-/// Returns the file of the backup's own secret, if it has one. Up to version 0.7.0, `backup create`
-/// wrote one for a node that had lost its files.
-fn secret_beside(backup: &Path, fingerprint: &str) -> Option<PathBuf> {
-    let fingerprint = u32::from_str_radix(fingerprint, 16).ok()?;
-    let file = backup.with_file_name(format!("backup-{fingerprint:08x}.secret"));
-    file.is_file().then_some(file)
+fn check_reference(opener: &BackupOpener, line: &ReferenceLine<'_>) -> Result<()> {
+    let is_intact = |bytes: Vec<u8>| {
+        matches!(opener, BackupOpener::Sealed)
+            || ReferenceFile::parse(line.id, bytes.into()).is_ok()
+    };
+    ensure!(opener.reference(line).is_some_and(is_intact), "the reference {} was changed", line.id);
+    Ok(())
 }

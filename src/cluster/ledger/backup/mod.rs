@@ -6,6 +6,7 @@
 //!
 //! If the header says so, the `references` follow the trailer.
 
+mod opener;
 mod read;
 mod references;
 mod saved_head;
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::opener::{BackupOpener, OpenError};
 pub use self::read::{BackupError, BackupSummary, Entry, read, read_entries};
 pub use self::references::{ReferenceCounts, ReferenceLine, ReferenceWriter, open_reference};
 pub use self::saved_head::SavedHead;

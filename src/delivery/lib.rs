@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod download;
+pub mod existing;
 pub mod file_name;
 pub mod manifest;
 pub mod paths;

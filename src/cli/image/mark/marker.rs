@@ -15,6 +15,7 @@ use stegcluster_api::limits::IMAGE_BYTES_MAX;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::in_message;
 use stegcluster_api::record::{Recipient, Record, Title};
+use stegcluster_delivery::existing::{self, Conflict, CopyAction, Existing, WantedCopy};
 use stegcluster_delivery::paths::{Layout, Original};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
@@ -23,7 +24,7 @@ use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Robustness};
 
 use super::args::MarkArgs;
-use super::existing::{self, Conflict, CopyAction, Existing, WantedCopy, record_of_copy};
+use super::existing::{describe_conflict, overwrites_anything, record_of_copy};
 use super::manifest::Manifest;
 use super::places::Manifests;
 use super::plan::{CopyPath, Delivery, ImageContent, ImagePlan};
@@ -95,7 +96,7 @@ impl CopyOutcome {
     fn problem(&self, path: &Path, to: &Recipient) -> Option<String> {
         match self {
             Self::Written(_) | Self::Kept(_) => None,
-            Self::Blocked(conflict) => Some(conflict.describe(path, to)),
+            Self::Blocked(conflict) => Some(describe_conflict(conflict, path, to)),
             Self::Unwritable(error) => Some(format!("{error:#}")),
         }
     }
@@ -206,7 +207,7 @@ impl Marker<'_> {
         target: &CopyPath,
     ) -> Result<CopyOutcome> {
         let MarkArgs { format, background, metadata, force, .. } = *self.args;
-        let action = if existing::overwrites_anything(target, force) {
+        let action = if overwrites_anything(target, force) {
             CopyAction::Write
         } else {
             let existing = self.inspect(source, target)?;

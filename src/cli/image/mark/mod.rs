@@ -2,7 +2,7 @@
 //!
 //! `plan` and `places` decide the path of every copy. Each image is then one job of a batch, in
 //! which `marker` fetches the copies that are missing, and lists them in a `manifest`. `existing`
-//! decides what happens if a file already has a copy's path.
+//! looks up a file that already has a copy's path.
 
 mod args;
 mod existing;

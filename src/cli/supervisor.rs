@@ -1,5 +1,5 @@
-//! The processes beside a node: its supervisor, which acts on its exit code, and the hidden commands
-//! that freeze or restart it during a drill.
+//! The processes beside a node: its supervisor, which acts on its exit code, and the hidden
+//! commands that freeze or restart it during a drill.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};

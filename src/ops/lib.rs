@@ -1,6 +1,6 @@
 //! Operates a cluster from outside: an HTTP client, discovery, health checks, membership
-//! changes, local clusters, load tests and fault drills. This crate prints nothing, and parses
-//! no flags.
+//! changes, local clusters, the stop of a node, load tests and fault drills. This crate prints
+//! nothing, and parses no flags.
 
 #![warn(missing_docs)]
 

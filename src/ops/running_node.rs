@@ -25,8 +25,8 @@ use crate::discovery::SeedServers;
 #[expect(missing_docs, reason = "each message describes its variant")]
 pub enum StopError {
     #[error(
-        "nothing was stopped: {} is in use by process {pid}, which is no node that this command can \
-         reach; if it runs in a container, stop that container",
+        "nothing was stopped: {} is in use by process {pid}, which is no node that this command \
+         can reach; if it runs in a container, stop that container",
         dir.escaped()
     )]
     ForeignHolder { dir: PathBuf, pid: String },

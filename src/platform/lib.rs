@@ -1,4 +1,4 @@
-//! What a node takes from its machine: time, threads, sockets, credentials and the log.
+//! What a node takes from its machine: time, threads, processes, sockets, credentials and the log.
 //!
 //! This crate knows neither Raft nor images. With the feature `simulation`, the module `sim`
 //! replaces the clock, the threads, the network and the disk. Begin with [`rt`] and [`net`].

@@ -29,7 +29,8 @@ pub enum BackupOpener {
 }
 
 impl BackupOpener {
-    /// Reads the secret of the `backup` with this `header`. Its file may be a pipe, so call this once.
+    /// Reads the secret of the `backup` with this `header`. Its file may be a pipe, so call this
+    /// once.
     pub fn new(
         header: &BackupHeader,
         backup: &Path,

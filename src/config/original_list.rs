@@ -25,11 +25,16 @@ const CACHE_DIR: &str = "originals";
 
 /// A failed access to the list or its cache.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {action} {}: {cause}", path.escaped())]
-pub struct ListError {
-    action: &'static str,
-    path: PathBuf,
-    cause: io::Error,
+#[expect(missing_docs, reason = "each message describes its variant")]
+pub enum ListError {
+    #[error("cannot read {}: {cause}", path.escaped())]
+    Read { path: PathBuf, cause: io::Error },
+    #[error("cannot write {}: {cause}", path.escaped())]
+    Write { path: PathBuf, cause: io::Error },
+    #[error("cannot delete {}: {cause}", path.escaped())]
+    Delete { path: PathBuf, cause: io::Error },
+    #[error("{} is a link, whose target would keep the name; replace it with that file", path.escaped())]
+    Link { path: PathBuf },
 }
 
 type Result<T> = std::result::Result<T, ListError>;
@@ -97,18 +102,14 @@ impl OriginalList {
                 Ok(list.split(|&byte| byte == 0).filter_map(ListedOriginal::parse).collect())
             }
             Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            Err(cause) => Err(self.error("read", cause)),
+            Err(cause) => Err(ListError::Read { path: self.file.clone(), cause }),
         }
     }
 
     /// Deletes the cache of keypoints that belonged to the list. Nothing reads it any more.
     pub fn delete_cache(&self) -> Result<()> {
         let Some(dir) = self.cache.as_ref().filter(|dir| dir.exists()) else { return Ok(()) };
-        fs::remove_dir_all(dir).map_err(|cause| ListError {
-            action: "delete",
-            path: dir.clone(),
-            cause,
-        })
+        fs::remove_dir_all(dir).map_err(|cause| ListError::Delete { path: dir.clone(), cause })
     }
 
     /// Removes each path that has `name` as whole words, by the rule for titles. Also deletes the
@@ -149,17 +150,16 @@ impl OriginalList {
             lock.lock()?;
             Ok(lock)
         };
-        lock().map_err(|cause| self.error("write", cause))
+        lock().map_err(|cause| ListError::Write { path: self.file.clone(), cause })
     }
 
     fn write(&self, entries: &[ListedOriginal]) -> Result<()> {
+        if self.file.is_symlink() {
+            return Err(ListError::Link { path: self.file.clone() });
+        }
         let list = entries.iter().flat_map(ListedOriginal::to_bytes).collect_vec();
         draft::write(&self.file, PRIVATE_MODE, &list, Existing::Replace)
-            .map_err(|cause| self.error("write", cause))
-    }
-
-    fn error(&self, action: &'static str, cause: io::Error) -> ListError {
-        ListError { action, path: self.file.clone(), cause }
+            .map_err(|cause| ListError::Write { path: self.file.clone(), cause })
     }
 }
 
@@ -193,6 +193,15 @@ mod tests {
         let list = list_in(state.path(), &[entry(b"/b.jpg"), odd.clone()]);
         fs::write(&list.file, &fs::read(&list.file).unwrap()[50..]).unwrap();
         assert_eq!(list.read().unwrap(), [odd]);
+    }
+
+    #[test]
+    fn forgetting_fails_for_a_link_whose_target_has_the_name() {
+        let state = tempfile::tempdir().unwrap();
+        let target = list_in(state.path(), &[entry(b"/for Ida/1.jpg")]).file;
+        let list = OriginalList { file: state.path().join("link"), cache: None };
+        std::os::unix::fs::symlink(target, &list.file).unwrap();
+        std::assert_matches!(list.forget(&"Ida".parse().unwrap()), Err(ListError::Link { .. }));
     }
 
     #[test]

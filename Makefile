@@ -70,7 +70,7 @@ check: ## Check formatting, lints, alert rules, and the licenses and sources of 
 	$(CARGO) deny --log-level error check bans licenses sources
 
 test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@$(SETUP) demo jq namespaces python browser wrk strace $(OR_SKIP)
+	@$(SETUP) demo jq namespaces python browser strace $(OR_SKIP)
 	@./tests/report-skips.sh $(WITH_FLAGS) ./tests/run.sh slow
 
 browser-test: setup ## Test the dashboard with three real nodes; skipped if there is no Chromium

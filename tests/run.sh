@@ -62,9 +62,10 @@ slow() {
   ./tests/python.sh "$target_dir/tmp/reader" tests/it/reader.txt \
     || echo 'set-up: going on; the test that needs these packages will be skipped'
   "${runner[@]}" --test it -- $python_test
-  # Nothing goes through this pipe. It runs both at once, fails if either fails, and lets Ctrl-C
-  # end both, which a background job would ignore.
-  in_idle_time >&2 | with_real_nodes
+  echo "meanwhile: the reader's build, and the simulation with ${STEGCLUSTER_SIM_RUNS:-2000} seeds"
+  # This pipe runs both at once, fails if either fails, and lets Ctrl-C end both, which a background
+  # job would ignore. It also keeps their outputs apart.
+  in_idle_time 2>&1 | before_input with_real_nodes
   echo "test-slow 4/4: the reader in WebKit"
   if make --no-print-directory reader; then
     ./tests/e2e/browser/run.sh "$dev_binary" "$target_dir/stegcluster-reader.html" quick
@@ -73,21 +74,25 @@ slow() {
   fi
 }
 
+# Runs a command, and then prints the standard input.
+before_input() {
+  "$@" </dev/null
+  cat
+}
+
 with_real_nodes() {
   local name skips=()
   echo "test-slow 2/4: the other tests with real nodes"
   for name in "${main_cluster_tests[@]}" "${guide_tests[@]}"; do skips+=(--skip "$name"); done
   "${runner[@]}" --test cluster -- "${skips[@]}"
-  echo "test-slow 3/4: the OpenAPI description, the dashboard in Chromium, and clients without retries"
+  echo "test-slow 3/4: the OpenAPI description, and the dashboard in Chromium"
   ./tests/e2e/api/run.sh "$dev_binary" "$tools_dir"
   ./tests/e2e/browser/run.sh "$dev_binary"
-  ./tests/e2e/outside/run.sh "$dev_binary"
 }
 
 # The compiler and the simulation ignore the real clock, so they can take whatever CPU time the real
 # nodes leave idle.
 in_idle_time() {
-  echo "meanwhile: build the reader; simulate scenarios, mutations and ${STEGCLUSTER_SIM_RUNS:-2000} seeds"
   # The last step repeats a build that fails, and reports it.
   nice -n 19 make reader &>/dev/null || true
   nice -n 19 "${runner[@]}" "${simulation_flags[@]}"

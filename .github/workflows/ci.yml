@@ -1,4 +1,4 @@
-# Runs the steps of .ci/run side by side.
+# Runs the steps of .ci/run side by side. The first 150 seeds include every kind of fault.
 name: CI
 
 on:

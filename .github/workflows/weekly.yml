@@ -1,4 +1,4 @@
-# Looks for what the ordinary CI cannot find, because it always has the same inputs.
+# Looks for what the ordinary CI cannot find, because it always has the same inputs and machine.
 name: Weekly
 
 on:
@@ -16,12 +16,16 @@ jobs:
       matrix:
         arguments:
           - audit
+          - release STEPS='hostile outside'
           - fuzz FUZZ_SECONDS=300
           # The seeds begin at the present time, so each run has new ones.
           - sim STEGCLUSTER_SIM_MINUTES=60 STEGCLUSTER_SIM_FROM="$(date +%s)"
     runs-on: ubuntu-24.04
     timeout-minutes: 150
-    container: rust:1.100-bookworm
+    container:
+      image: rust:1.100-bookworm
+      # The tests create namespaces, and need an init to reap processes.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
       - run: make ${{ matrix.arguments }}

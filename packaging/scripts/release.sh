@@ -5,6 +5,7 @@
 #   static      builds the static binary with the reader
 #   guide       runs the README, the help's examples and the guide's four tests with that binary
 #   upgrade     upgrades a running cluster from the previous release under load, and goes back
+#   outside     loads a cluster with up to 200 clients that never retry, and kills its leader
 #   reader      compares the reader with `extract`, in Chromium, Firefox and WebKit
 #   pictures    makes the pictures in docs/ again
 #   arm64       builds for arm64, and runs a drill and tests/releases under qemu-user
@@ -26,7 +27,7 @@ trap 'exit 130' INT
 
 # The previous release, from which `upgrade` and `deb` start.
 OLD_COMMIT=149bab67
-ALL_STEPS="static guide upgrade reader pictures arm64 package deb container kubernetes hostile sim"
+ALL_STEPS="static guide upgrade outside reader pictures arm64 package deb container kubernetes hostile sim"
 
 setup=packaging/scripts/setup.sh
 target_dir=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -51,6 +52,11 @@ step_upgrade() {
   $setup demo jq namespaces
   need_previous_release
   tests/run.sh upgrade "$old_binary" "$binary"
+}
+
+step_outside() {
+  $setup python wrk
+  STEGCLUSTER_TEST_NO_SKIP=1 tests/e2e/outside/run.sh "$binary"
 }
 
 step_reader() {

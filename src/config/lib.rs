@@ -5,7 +5,7 @@
 //! `layer` and `file` read the sources. [`stored::inspect`] reads a data directory, `start` decides
 //! what a start does, and [`join`] chooses the addresses. [`saved`] is what a node keeps for its next
 //! start, and [`datadir`] has its other files. [`ledger`] decides which ledger a command
-//! uses.
+//! uses, and [`claim`] how long it keeps a node running. [`original_list`] reads old data.
 
 #![warn(missing_docs)]
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]

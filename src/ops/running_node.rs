@@ -1,4 +1,4 @@
-//! Finds the processes of a node on this machine, and ends them.
+//! Finds the processes of a node on this machine, and ends them. Begin with [`RunningNode`].
 //!
 //! A process gets a signal only if the kernel names it as the owner of a node's socket. The number
 //! in a lock file may be from a container, where it means another process.

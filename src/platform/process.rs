@@ -1,4 +1,4 @@
-//! Stops other processes, and hardens this one.
+//! Stops other processes, and hardens this one. Begin with [`terminate_all`].
 
 use std::time::Duration;
 

@@ -67,9 +67,12 @@ fn tests_reuse_each_crate_that_the_demo_has_compiled() {
         let tree = cargo_tree(&flags, "{p} {f}");
         tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     };
-    let (demo, tests) = (packages("--edges=normal,build"), packages("--edges=normal,build,dev"));
-    let compiled_again: Vec<_> = demo.difference(&tests).collect();
-    assert!(compiled_again.is_empty(), "the tests enable more features than {compiled_again:?}");
+    // A build script may keep a crate with the old features, so the linked crates count apart too.
+    for edges in ["--edges=normal,no-proc-macro", "--edges=normal,build"] {
+        let (demo, tests) = (packages(edges), packages(&format!("{edges},dev")));
+        let changed: Vec<_> = demo.difference(&tests).collect();
+        assert!(changed.is_empty(), "the tests enable more features than {changed:?}");
+    }
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn at(rest: &'static str) -> BoxedFilter<()> {
     under(rest).and(path::end()).boxed()
 }
 
-/// Runs `handler` if `path` matches.
+/// Runs `handler` if `path` matches. After [`under`], the handler matches the rest of the path.
 fn route<F>(label: &'static str, path: BoxedFilter<()>, handler: F) -> Route
 where
     F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! Looks up a file that already has the path of a copy, and words why it blocks that copy.
+//! Looks up a file that already has the path of a copy, and explains why it blocks that copy.
 
 use std::path::Path;
 

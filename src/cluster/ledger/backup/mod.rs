@@ -1,4 +1,4 @@
-//! The backup file. `write` makes one, and `read` verifies one.
+//! The backup file. `write` makes one, `read` verifies one, and `opener` decrypts it.
 //!
 //! The framing is that of [`super::export`]: a header, one line per record, and a trailer. The
 //! committed records come first. An uncommitted tail may continue their hash chain: erasure records

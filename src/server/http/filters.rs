@@ -1,13 +1,10 @@
-//! The warp filters that extract the arguments of handlers. They reject with an [`HttpError`], and
-//! are boxed to keep the compile time low.
+//! Extracts the arguments of handlers from a request. Begin with [`Call`].
 //!
-//! [`ClientService`] adds itself to a request's extensions only after `auth` has authorized the
+//! [`ClientService`] adds [`Authorized`] to a request's extensions only after `auth` has checked the
 //! request. Handlers get the [`Service`] only from there, so no route can skip the checks.
 
 use std::future::ready;
 
-use bytes::Bytes;
-use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, TEST_RUN};
@@ -15,9 +12,10 @@ use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
+use warp::Filter;
 use warp::filters::BoxedFilter;
-use warp::{Filter, Rejection};
 
+use super::auth::Credential;
 use super::body::Upload;
 use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
@@ -62,67 +60,83 @@ pub struct AdminRequest {
     pub by: Option<TokenName>,
 }
 
-/// Adapts `result` for [`Filter::and_then`].
-fn or_reject<T>(result: HttpResult<T>) -> std::future::Ready<Result<T, Rejection>> {
-    ready(result.map_err(warp::reject::custom))
-}
-
 /// Matches the methods in `allowed`, which has the syntax of `Allow` (RFC 9110, section 10.2.1).
 pub fn allow(allowed: &'static str) -> BoxedFilter<()> {
     let check = move |method: Method| {
         let is_allowed = allowed.split(", ").any(|name| method == name);
-        or_reject(is_allowed.then_some(()).ok_or(HttpError::WrongMethod { allowed }))
+        let wrong_method = || warp::reject::custom(HttpError::WrongMethod { allowed });
+        ready(is_allowed.then_some(()).ok_or_else(wrong_method))
     };
     warp::method().and_then(check).untuple_one().boxed()
 }
 
-/// Extracts the connection's [`ClientService`].
-pub fn connection() -> BoxedFilter<(ClientService,)> {
-    warp::ext::get().boxed()
+/// Extracts the [`Call`]. The body is an extension, because [`warp::body::stream`] would take it
+/// away from [`ClientService`], which must drain it after a rejection.
+pub fn call() -> BoxedFilter<(Call,)> {
+    let query = warp::query::raw().or(warp::any().map(String::new)).unify().boxed();
+    let head = warp::method().and(warp::header::headers_cloned()).and(query).boxed();
+    let call = |method, headers, query, authorized| Call { method, headers, query, authorized };
+    head.and(warp::ext::get()).map(call).boxed()
 }
 
-/// Extracts the request's headers.
-pub fn headers() -> BoxedFilter<(HeaderMap,)> {
-    warp::header::headers_cloned().boxed()
+/// What [`ClientService`] knows about a request that it has authorized.
+#[derive(Clone)]
+pub struct Authorized {
+    pub connection: ClientService,
+    /// The service, even while the node is paused.
+    pub service: Service,
+    pub credential: Credential,
+    /// The name of the request's token.
+    pub by: Option<TokenName>,
+    /// The unread body.
+    pub upload: Upload,
 }
 
-/// Extracts the [`Service`], even while the node is paused.
-pub fn service() -> BoxedFilter<(Service,)> {
-    warp::ext::get().boxed()
+/// A request whose route is known. Its methods return the arguments of handlers.
+pub struct Call {
+    pub method: Method,
+    pub headers: HeaderMap,
+    query: String,
+    pub authorized: Authorized,
 }
 
-/// Like [`service`], but rejects the request while the node is paused.
-pub fn unpaused_service() -> BoxedFilter<(Service,)> {
-    let check = |ClientService { context, .. }, service: Service| {
-        or_reject(context.pause.check().map(|()| service))
-    };
-    connection().and(service()).and_then(check).boxed()
-}
+impl Call {
+    /// Returns the service, unless the node is paused.
+    pub fn service(&self) -> HttpResult<Service> {
+        self.authorized.connection.context.pause.check()?;
+        Ok(self.service_even_if_paused())
+    }
 
-/// Acquires a permit for a streaming response. Rejects if too many streams are open.
-pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
-    let acquire = |ClientService { context, client, .. }, service: Service| {
-        let remote = match service.requester() {
+    pub fn service_even_if_paused(&self) -> Service {
+        self.authorized.service.clone()
+    }
+
+    pub fn admin(&self) -> AdminRequest {
+        AdminRequest { service: self.service_even_if_paused(), by: self.authorized.by.clone() }
+    }
+
+    pub fn upload(&self) -> Upload {
+        self.authorized.upload.clone()
+    }
+
+    /// Acquires a permit for a streaming response. Fails if too many streams are open.
+    pub fn stream_permit(&self) -> HttpResult<ConnPermit> {
+        let ClientService { context, client, .. } = &self.authorized.connection;
+        let remote = match self.authorized.service.requester() {
             Requester::Own => None,
             Requester::Visitor { .. } => Some(client.ip()),
         };
-        or_reject(context.streams.acquire(remote).map_err(HttpError::TooManyStreams))
-    };
-    connection().and(service()).and_then(acquire).boxed()
-}
+        context.streams.acquire(remote).map_err(HttpError::TooManyStreams)
+    }
 
-/// Like [`warp::query()`], but the error names the invalid parameter.
-pub fn query<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
-    let parse = |query: String| {
-        or_reject(serde_urlencoded::from_str(&query).map_err(HttpError::invalid("the query")))
-    };
-    warp::query::raw().or(warp::any().map(String::new)).unify().and_then(parse).boxed()
-}
+    /// Parses the query. The error names the invalid parameter.
+    pub fn query<T: DeserializeOwned>(&self) -> HttpResult<T> {
+        serde_urlencoded::from_str(&self.query).map_err(HttpError::invalid("the query"))
+    }
 
-/// Extracts [`WriteOptions`]. Rejects invalid headers with 400.
-pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
-    let parse = |headers: HeaderMap, by| {
-        let id = request_id::record_id(&headers)?;
+    pub fn write_options(&self) -> HttpResult<WriteOptions> {
+        let headers = &self.headers;
+        let id = request_id::record_id(headers)?;
         let test_run = headers.get(TEST_RUN).map(|run| run.to_str().unwrap_or_default().parse());
         let test_run = test_run.transpose().map_err(HttpError::invalid("X-Test-Run"))?;
         let min_durability = match headers.get(DURABILITY).map(HeaderValue::as_bytes) {
@@ -130,51 +144,28 @@ pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
             Some(b"quorum") => Durability::Quorum,
             _ => return Err(HttpError::BadRequest("X-Durability is `quorum` or `none`".into())),
         };
-        Ok(WriteOptions { id, min_durability, test_run, by })
-    };
-    headers().and(warp::ext::optional()).map(parse).and_then(or_reject).boxed()
-}
+        Ok(WriteOptions { id, min_durability, test_run, by: self.authorized.by.clone() })
+    }
 
-/// Extracts an [`AdminRequest`].
-pub fn admin_request() -> BoxedFilter<(AdminRequest,)> {
-    service().and(warp::ext::optional()).map(|service, by| AdminRequest { service, by }).boxed()
-}
+    /// Reads a small JSON body. It reserves no memory, so it works on an overloaded node.
+    pub async fn json<T: DeserializeOwned>(&self) -> HttpResult<T> {
+        parse_json(&self.authorized.upload.read_small(JSON_BYTES_MAX).await?)
+    }
 
-/// Extracts the unread body stream. [`warp::body::stream`] would take the body away from
-/// [`ClientService`], which must drain it after a rejection.
-pub fn upload() -> BoxedFilter<(Upload,)> {
-    warp::ext::get().boxed()
-}
+    /// Like [`Self::json`], but an empty body gives the default.
+    pub async fn optional_json<T: DeserializeOwned + Default>(&self) -> HttpResult<T> {
+        let body = self.authorized.upload.read_small(JSON_BYTES_MAX).await?;
+        if body.is_empty() { Ok(T::default()) } else { parse_json(&body) }
+    }
 
-/// Extracts a small JSON body. It reserves no memory, so it works on an overloaded node.
-pub fn json<T: DeserializeOwned + Send + 'static>() -> BoxedFilter<(T,)> {
-    small_body().and_then(|body: Bytes| or_reject(parse_json(&body))).boxed()
-}
-
-/// Like [`json`], but an empty body gives the default.
-pub fn optional_json<T: DeserializeOwned + Default + Send + 'static>() -> BoxedFilter<(T,)> {
-    let parse =
-        |body: Bytes| or_reject(if body.is_empty() { Ok(T::default()) } else { parse_json(&body) });
-    small_body().and_then(parse).boxed()
-}
-
-fn small_body() -> BoxedFilter<(Bytes,)> {
-    let read = |upload: Upload| async move { upload.read_small(JSON_BYTES_MAX).await }.boxed();
-    upload().then(read).and_then(or_reject).boxed()
+    /// Reads a multipart form with the fields of `T`: see [`read_form`].
+    pub async fn form<T: ToSchema>(&self) -> HttpResult<Fields> {
+        read_form(self.service_even_if_paused(), self.upload(), field_names::<T>()).await
+    }
 }
 
 fn parse_json<T: DeserializeOwned>(body: &[u8]) -> HttpResult<T> {
     serde_json::from_slice(body).map_err(HttpError::invalid("body"))
-}
-
-/// Extracts a multipart form with the fields of `T`: see [`read_form`].
-pub fn form<T: ToSchema>() -> BoxedFilter<(Fields,)> {
-    form_with(field_names::<T>())
-}
-
-fn form_with(known: FieldNames) -> BoxedFilter<(Fields,)> {
-    let read = move |service, upload| read_form(service, upload, known.clone()).boxed();
-    service().and(upload()).then(read).and_then(or_reject).boxed()
 }
 
 /// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.

@@ -44,6 +44,7 @@ use body::Upload;
 use bytes::Bytes;
 use error::HttpError;
 use failure_log::{FailureLog, RequestLabel, RouteLabel};
+use filters::Authorized;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Request, Uri};
@@ -216,14 +217,9 @@ impl ClientService {
         let token = auth::authorize(&self.context, &head, &credential)?;
         let clearance = auth::clearance(&self.context, &credential);
         let requester = auth::requester(self, &head);
-        head.extensions.insert(self.context.service.for_request(requester, clearance));
-        if let Some(name) = token {
-            head.extensions.insert(name);
-        }
-        head.extensions.insert(credential);
-        head.extensions.insert(self.clone());
-        // Pass the body as an extension: see `filters::upload`.
-        head.extensions.insert(upload);
+        let service = self.context.service.for_request(requester, clearance);
+        let connection = self.clone();
+        head.extensions.insert(Authorized { connection, service, credential, by: token, upload });
         let request = Request::from_parts(head, String::new());
         let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
         Ok(response)

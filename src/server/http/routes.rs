@@ -1,21 +1,19 @@
-//! The routes of the client port, as warp filters. Each one matches a path and its methods,
-//! extracts the handler's arguments from left to right (see `filters`), and runs the handler.
+//! The routes of the client port, as warp filters. Each one matches a path and its methods, takes
+//! the handler's arguments from the [`Call`] from left to right, and runs the handler.
 //!
-//! Each new type of filter takes long to compile, the more so the deeper it is. So all paths have
-//! one boxed type, unlike those of `warp::path!`, and so have all handlers.
+//! All routes have one type of filter, because each further type takes long to compile.
 
 use std::future::ready;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use futures_util::future::{BoxFuture, FutureExt as _};
+use http::Method;
 use stegcluster_platform::clock;
 use warp::filters::BoxedFilter;
 use warp::{Filter, Rejection, path};
 
 use super::error::HttpError;
-use super::filters::{
-    admin_request, allow, connection, form, headers, json, optional_json, query, service,
-    stream_permit, unpaused_service, upload, write_options,
-};
+use super::filters::{Authorized, Call, allow, call};
 use super::forms::{
     BatchForm, CapacityForm, CompareForm, DeliveryImageForm, EmbedForm, ExtractForm, ImageForm,
     MarkForm, RecipientsForm, TraceForm,
@@ -24,9 +22,16 @@ use super::images::{capacity, commit, compare, default_capacity, embed, extract,
 use super::reply::Response;
 use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
-    ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, delivery, events, images, keys,
-    openapi, program, records, references,
+    HttpResult, NO_ROUTE, admin, cluster, dashboard, delivery, events, images, keys, openapi,
+    program, records, references,
 };
+
+const GET: &str = "GET";
+const GET_OR_HEAD: &str = "GET, HEAD";
+const POST: &str = "POST";
+
+/// A handler, which also gets the segments of the path that stand for a `*`.
+type Handler = Arc<dyn Fn(Vec<String>, Call) -> BoxFuture<'static, HttpResult> + Send + Sync>;
 
 /// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
 type Route = BoxedFilter<((&'static str, HttpResult),)>;
@@ -35,154 +40,257 @@ type Route = BoxedFilter<((&'static str, HttpResult),)>;
 pub static ROUTES: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
     let not_found = warp::any().map(|| (NO_ROUTE, Err(HttpError::NoSuchPath))).boxed();
     let routes = all().rfold(not_found, |later, route| route.or(later).unify().boxed());
-    let finish = |started, connection: ClientService, (route, result)| {
+    let finish = |started, Authorized { connection, .. }, (route, result)| {
         connection.context.finish(route, result, started)
     };
-    warp::any().map(clock::now).and(connection()).and(routes).map(finish).boxed()
+    warp::any().map(clock::now).and(warp::ext::get()).and(routes).map(finish).boxed()
 });
 
 /// Returns one route for each path, in the order in which warp tries them.
 pub fn all() -> impl DoubleEndedIterator<Item = Route> {
-    api_routes().into_iter().chain(node_routes()).chain(admin_routes())
+    [image_routes(), ledger_routes(), node_routes(), admin_routes()].into_iter().flatten()
 }
 
-fn api_routes() -> Vec<Route> {
-    let get = || allow("GET").and(unpaused_service()).boxed();
-    let post = || allow("POST").and(unpaused_service()).boxed();
-    let write = || post().and(write_options()).boxed();
-    let embed = write().and(headers()).and(form::<EmbedForm>()).then(embed);
-    let extract = post().and(headers()).and(form::<ExtractForm>()).then(extract);
-    let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
-    let trace = post().and(query()).and(upload()).then(trace);
-    let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
-    let recipients = post().and(form::<RecipientsForm>()).then(delivery::recipients);
-    let batch = || post().and(form::<BatchForm>()).boxed();
-    let delivery_image = post().and(form::<DeliveryImageForm>()).then(delivery::image);
-    let pixel_digest = post().and(form::<ImageForm>()).then(images::pixel_digest);
-    let add_reference =
-        post().and(query()).and(form::<ImageForm>()).then(references::add_reference);
-    let missing = post().and(query()).and(json()).then(references::missing_references);
-    let compare = post().and(form::<CompareForm>()).then(compare);
-    let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
-    let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
-    let capacity = allow("GET, POST").and(default_capacity.boxed().or(capacity.boxed()).unify());
-    let get_item = || path!(String).and(get()).boxed();
-    let record = get_item().and(query()).then(records::record);
-    let run = || path::param::<String>();
-    let test_records = run().and(at("records")).and(get()).and(query()).then(test_records);
-    let test_record = run().and(under("records")).and(get_item()).then(test_record);
-    let end_test_run = run().and(at("end")).and(post()).then(end_test_run);
+fn image_routes() -> Vec<Route> {
     vec![
-        route("api_commit", at("api/commit"), write().then(commit)),
-        route("api_embed", at("api/v1/embed"), embed),
-        route("api_extract", at("api/v1/extract"), extract),
-        route("api_mark", at("api/v1/mark"), mark),
-        route("api_trace", at("api/v1/trace"), trace),
-        route("api_report", at("api/v1/report"), report),
-        route("api_recipients", at("api/recipients"), recipients),
-        route("api_delivery", at("api/delivery/files"), batch().then(delivery::files)),
-        route("api_delivery", at("api/delivery/image"), delivery_image),
-        route("api_delivery", at("api/delivery/plan"), batch().then(delivery::plan)),
-        route("api_capacity", at("api/v1/capacity"), capacity),
-        route("api_pixel_digest", at("api/pixel-digest"), pixel_digest),
-        route("api_references", at("api/references"), add_reference),
-        route("api_references", at("api/references/missing"), missing),
-        route("api_compare", at("api/compare"), compare),
-        route("api_dataset", under("api/dataset"), get_item().then(images::dataset)),
-        route("api_keys", at("api/keys"), get().and(query()).then(keys::list_for_readers)),
-        route("api_records", at("api/v1/records"), get().and(query()).then(records::page)),
-        route("api_records", at("api/last-backup"), get().then(records::last_backup)),
-        route("api_record", under("api/v1/records"), record),
-        route("test_run", under("api/test-runs"), test_records),
-        route("test_run", under("api/test-runs"), test_record),
-        route("test_run", under("api/test-runs"), end_test_run),
+        route("api_commit", POST, "api/commit", async |[], call| {
+            commit(call.service()?, call.write_options()?).await
+        }),
+        route("api_embed", POST, "api/v1/embed", async |[], call| {
+            embed(
+                call.service()?,
+                call.write_options()?,
+                call.headers.clone(),
+                call.form::<EmbedForm>().await?,
+            )
+            .await
+        }),
+        route("api_extract", POST, "api/v1/extract", async |[], call| {
+            extract(call.service()?, call.headers.clone(), call.form::<ExtractForm>().await?).await
+        }),
+        route("api_mark", POST, "api/v1/mark", async |[], call| {
+            mark(
+                call.service()?,
+                call.write_options()?,
+                call.headers.clone(),
+                call.form::<MarkForm>().await?,
+            )
+            .await
+        }),
+        route("api_trace", POST, "api/v1/trace", async |[], call| {
+            trace(call.service()?, call.query()?, call.upload()).await
+        }),
+        route("api_report", POST, "api/v1/report", async |[], call| {
+            images::report(call.service()?, call.query()?, call.form::<TraceForm>().await?).await
+        }),
+        route("api_recipients", POST, "api/recipients", async |[], call| {
+            delivery::recipients(call.service()?, call.form::<RecipientsForm>().await?).await
+        }),
+        route("api_delivery", POST, "api/delivery/files", async |[], call| {
+            delivery::files(call.service()?, call.form::<BatchForm>().await?).await
+        }),
+        route("api_delivery", POST, "api/delivery/image", async |[], call| {
+            delivery::image(call.service()?, call.form::<DeliveryImageForm>().await?).await
+        }),
+        route("api_delivery", POST, "api/delivery/plan", async |[], call| {
+            delivery::plan(call.service()?, call.form::<BatchForm>().await?).await
+        }),
+        route("api_capacity", "GET, POST", "api/v1/capacity", async |[], call| {
+            if call.method == Method::GET {
+                default_capacity(call.service()?, call.query()?).await
+            } else {
+                capacity(call.service()?, call.form::<CapacityForm>().await?).await
+            }
+        }),
+        route("api_pixel_digest", POST, "api/pixel-digest", async |[], call| {
+            images::pixel_digest(call.service()?, call.form::<ImageForm>().await?).await
+        }),
+        route("api_references", POST, "api/references", async |[], call| {
+            references::add_reference(
+                call.service()?,
+                call.query()?,
+                call.form::<ImageForm>().await?,
+            )
+            .await
+        }),
+        route("api_references", POST, "api/references/missing", async |[], call| {
+            references::missing_references(call.service()?, call.query()?, call.json().await?).await
+        }),
+        route("api_compare", POST, "api/compare", async |[], call| {
+            compare(call.service()?, call.form::<CompareForm>().await?).await
+        }),
+        route("api_dataset", GET, "api/dataset/*", async |[name], call| {
+            images::dataset(name, call.service()?).await
+        }),
+    ]
+}
+
+fn ledger_routes() -> Vec<Route> {
+    vec![
+        route("api_keys", GET, "api/keys", async |[], call| {
+            keys::list_for_readers(call.service()?, call.query()?).await
+        }),
+        route("api_records", GET, "api/v1/records", async |[], call| {
+            records::page(call.service()?, call.query()?).await
+        }),
+        route("api_records", GET, "api/last-backup", async |[], call| {
+            records::last_backup(call.service()?).await
+        }),
+        route("api_record", GET, "api/v1/records/*", async |[id], call| {
+            records::record(id, call.service()?, call.query()?).await
+        }),
+        route("test_run", GET, "api/test-runs/*/records", async |[run], call| {
+            test_records(run, call.service()?, call.query()?).await
+        }),
+        route("test_run", GET, "api/test-runs/*/records/*", async |[run, id], call| {
+            test_record(run, id, call.service()?).await
+        }),
+        route("test_run", POST, "api/test-runs/*/end", async |[run], call| {
+            end_test_run(run, call.service()?).await
+        }),
     ]
 }
 
 fn node_routes() -> Vec<Route> {
-    let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
-    let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
-    let with_headers = || get().and(headers()).boxed();
-    let events = with_headers()
-        .and(query())
-        .and(stream_permit())
-        .and(connection())
-        .and(warp::ext::get())
-        .then(events::events);
-    let history = even_if_paused().and(query()).then(cluster::history);
-    let program = allow("GET").and(unpaused_service()).and(stream_permit()).then(program::program);
-    let healthz = even_if_paused().and(query()).and(connection()).then(cluster::healthz);
     vec![
-        route("events", at("cluster/events"), events),
-        route("history", at("cluster/history"), history),
-        route("failover", at("cluster/failover"), even_if_paused().then(cluster::failover)),
-        route("node", at("cluster/node"), even_if_paused().then(cluster::node)),
-        route("program", at("cluster/program"), program),
-        route("status", at("api/v1/status"), even_if_paused().then(cluster::status)),
-        route("healthz", at("healthz"), healthz),
-        route("readyz", at("readyz"), get().and(query()).then(cluster::readyz)),
-        route("leaderz", at("leaderz"), get().then(cluster::leaderz)),
-        route("metrics", at("metrics"), even_if_paused().then(cluster::metrics)),
-        route("dashboard", path::end().boxed(), with_headers().then(dashboard::index)),
-        route("dashboard", under("page"), path!(String).and(with_headers()).then(dashboard::file)),
-        route("dashboard", at("openapi.json"), with_headers().and(query()).then(openapi::openapi)),
+        route("events", GET_OR_HEAD, "cluster/events", async |[], call| {
+            let (service, query, permit) = (call.service()?, call.query()?, call.stream_permit()?);
+            let Authorized { connection, credential, .. } = call.authorized;
+            events::events(service, call.headers, query, permit, connection, credential).await
+        }),
+        route("history", GET_OR_HEAD, "cluster/history", async |[], call| {
+            cluster::history(call.service_even_if_paused(), call.query()?).await
+        }),
+        route("failover", GET_OR_HEAD, "cluster/failover", async |[], call| {
+            cluster::failover(call.service_even_if_paused()).await
+        }),
+        route("node", GET_OR_HEAD, "cluster/node", async |[], call| {
+            cluster::node(call.service_even_if_paused()).await
+        }),
+        route("program", GET, "cluster/program", async |[], call| {
+            program::program(call.service()?, call.stream_permit()?).await
+        }),
+        route("status", GET_OR_HEAD, "api/v1/status", async |[], call| {
+            cluster::status(call.service_even_if_paused()).await
+        }),
+        route("healthz", GET_OR_HEAD, "healthz", async |[], call| {
+            cluster::healthz(
+                call.service_even_if_paused(),
+                call.query()?,
+                call.authorized.connection,
+            )
+            .await
+        }),
+        route("readyz", GET_OR_HEAD, "readyz", async |[], call| {
+            cluster::readyz(call.service()?, call.query()?).await
+        }),
+        route("leaderz", GET_OR_HEAD, "leaderz", async |[], call| {
+            cluster::leaderz(call.service()?).await
+        }),
+        route("metrics", GET_OR_HEAD, "metrics", async |[], call| {
+            cluster::metrics(call.service_even_if_paused()).await
+        }),
+        route("dashboard", GET_OR_HEAD, "", async |[], call| {
+            dashboard::index(call.service()?, call.headers).await
+        }),
+        route("dashboard", GET_OR_HEAD, "page/*", async |[name], call| {
+            dashboard::file(name, call.service()?, call.headers).await
+        }),
+        route("dashboard", GET_OR_HEAD, "openapi.json", async |[], call| {
+            openapi::openapi(call.service()?, call.headers.clone(), call.query()?).await
+        }),
     ]
 }
 
 fn admin_routes() -> Vec<Route> {
-    let get = || allow("GET").and(service()).boxed();
-    let post = || allow("POST").and(admin_request()).boxed();
-    let export = get().and(connection()).and(warp::ext::optional()).and(headers());
-    let export = export.and(query()).and(stream_permit()).then(records::export);
-    let references = post().and(query()).and(upload()).then(admin::references);
-    let restore_keys = post().and(upload()).then(admin::watermark_keys);
-    let transfer_leader = post().and(optional_json()).then(admin::transfer_leader);
     vec![
-        route("ledger", at("admin/backup"), export),
-        route("admin", at("admin/backup/restore"), post().and(upload()).then(admin::records)),
-        route("admin", at("admin/backup/references"), references),
-        route("admin", at("admin/backup/saved"), post().and(json()).then(admin::backup_saved)),
-        route("admin", at("admin/faults"), post().and(json()).then(admin::fail)),
-        route("admin", at("admin/faults/end"), post().and(optional_json()).then(admin::restore)),
-        route("admin", at("admin/forget"), post().and(json()).then(admin::forget)),
-        route("admin", at("admin/invite"), post().and(json()).then(admin::invite)),
-        route("admin", at("admin/keys"), get().and(query()).then(keys::list)),
-        route("admin", at("admin/keys/restore"), restore_keys),
-        route("admin", at("admin/keys/rotate"), post().and(optional_json()).then(keys::rotate)),
-        route("admin", at("admin/members"), post().and(json()).then(admin::members)),
-        route("admin", at("admin/transfer-leader"), transfer_leader),
+        route("ledger", GET, "admin/backup", async |[], call| {
+            let (query, permit) = (call.query()?, call.stream_permit()?);
+            let Authorized { service, connection, by, .. } = call.authorized;
+            records::export(service, connection, by, call.headers, query, permit).await
+        }),
+        route("admin", POST, "admin/backup/restore", async |[], call| {
+            admin::records(call.admin(), call.upload()).await
+        }),
+        route("admin", POST, "admin/backup/references", async |[], call| {
+            admin::references(call.admin(), call.query()?, call.upload()).await
+        }),
+        route("admin", POST, "admin/backup/saved", async |[], call| {
+            admin::backup_saved(call.admin(), call.json().await?).await
+        }),
+        route("admin", POST, "admin/faults", async |[], call| {
+            admin::fail(call.admin(), call.json().await?).await
+        }),
+        route("admin", POST, "admin/faults/end", async |[], call| {
+            admin::restore(call.admin(), call.optional_json().await?).await
+        }),
+        route("admin", POST, "admin/forget", async |[], call| {
+            admin::forget(call.admin(), call.json().await?).await
+        }),
+        route("admin", POST, "admin/invite", async |[], call| {
+            admin::invite(call.admin(), call.json().await?).await
+        }),
+        route("admin", GET, "admin/keys", async |[], call| {
+            keys::list(call.service_even_if_paused(), call.query()?).await
+        }),
+        route("admin", POST, "admin/keys/restore", async |[], call| {
+            admin::watermark_keys(call.admin(), call.upload()).await
+        }),
+        route("admin", POST, "admin/keys/rotate", async |[], call| {
+            keys::rotate(call.admin(), call.optional_json().await?).await
+        }),
+        route("admin", POST, "admin/members", async |[], call| {
+            admin::members(call.admin(), call.json().await?).await
+        }),
+        route("admin", POST, "admin/transfer-leader", async |[], call| {
+            admin::transfer_leader(call.admin(), call.optional_json().await?).await
+        }),
     ]
 }
 
-/// Matches the next segments of the path, which `prefix` lists with slashes between them.
-fn under(prefix: &'static str) -> BoxedFilter<()> {
-    prefix.rsplit('/').fold(warp::any().boxed(), |later, segment| path(segment).and(later).boxed())
-}
-
-/// Like [`under`], but the path must end there.
-fn at(rest: &'static str) -> BoxedFilter<()> {
-    under(rest).and(path::end()).boxed()
-}
-
-/// Runs `handler` if `path` matches. After [`under`], the handler matches the rest of the path.
-fn route<F>(label: &'static str, path: BoxedFilter<()>, handler: F) -> Route
+/// Runs `handler` for the paths that match `pattern`, with the segment for each `*` in it.
+fn route<const SEGMENTS: usize, F>(
+    label: &'static str,
+    methods: &'static str,
+    pattern: &'static str,
+    handler: impl Fn([String; SEGMENTS], Call) -> F + Send + Sync + 'static,
+) -> Route
 where
-    F: Filter<Extract = (HttpResult,), Error = Rejection> + Send + Sync + 'static,
+    F: Future<Output = HttpResult> + Send + 'static,
 {
-    labelled(label, path.and(handler.boxed()).boxed())
+    assert_eq!(pattern.matches('*').count(), SEGMENTS, "the handler of {pattern}");
+    let handler = move |segments: Vec<String>, call| {
+        handler(segments.try_into().expect("their number was checked"), call).boxed()
+    };
+    labelled(label, whole_path(pattern).and(allow(methods)).and(call()).boxed(), Arc::new(handler))
 }
 
-/// Labels the result of `filter`. Converts [`HttpError`] rejections into results, so that warp
+/// Matches `pattern`, and extracts the segment for each `*` in it.
+fn whole_path(pattern: &'static str) -> BoxedFilter<(Vec<String>,)> {
+    let mut filter = warp::any().map(Vec::new).boxed();
+    for segment in pattern.split_terminator('/') {
+        filter = if segment == "*" {
+            filter.and(path::param()).map(|earlier, next| [earlier, vec![next]].concat()).boxed()
+        } else {
+            filter.and(path(segment)).boxed()
+        };
+    }
+    filter.and(path::end()).boxed()
+}
+
+/// Labels the result of `handler`. Converts the rejection of a method into a result, so that warp
 /// tries no other route once the path has matched.
-fn labelled(label: &'static str, filter: BoxedFilter<(HttpResult,)>) -> Route {
-    filter
+fn labelled(
+    label: &'static str,
+    arguments: BoxedFilter<(Vec<String>, Call)>,
+    handler: Handler,
+) -> Route {
+    arguments
+        .then(move |segments, call| handler(segments, call))
         .map(move |result| (label, result))
-        .or_else(move |rejection: Rejection| {
-            ready(match rejection.find::<HttpError>().cloned() {
-                Some(error @ HttpError::WrongMethod { .. }) => Ok(((NO_ROUTE, Err(error)),)),
-                Some(error) => Ok(((label, Err(error)),)),
-                None => Err(rejection),
-            })
+        .or_else(|rejection: Rejection| {
+            let error = rejection.find::<HttpError>().cloned();
+            ready(error.map(|error| ((NO_ROUTE, Err(error)),)).ok_or(rejection))
         })
         .boxed()
 }

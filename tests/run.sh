@@ -74,11 +74,11 @@ slow() {
   fi
 }
 
-# Runs a command, and then prints the standard input.
-before_input() {
-  "$@" </dev/null
-  cat
-}
+# Runs a command, and then prints the standard input, even if the command has failed.
+before_input() (
+  trap cat EXIT
+  ("$@") </dev/null
+)
 
 with_real_nodes() {
   local name skips=()

@@ -1,4 +1,5 @@
-# Runs the steps of .ci/run side by side. The first 150 seeds include every kind of fault.
+# Runs the three make targets of .ci/run side by side, which leaves time for more generated cases.
+# The first 150 seeds include every kind of fault.
 name: CI
 
 on:

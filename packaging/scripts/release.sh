@@ -55,7 +55,7 @@ step_upgrade() {
 }
 
 step_outside() {
-  $setup python wrk
+  $setup demo python wrk
   STEGCLUSTER_TEST_NO_SKIP=1 tests/e2e/outside/run.sh "$binary"
 }
 
@@ -115,7 +115,7 @@ step_kubernetes() {
 }
 
 step_hostile() {
-  $setup demo jq python
+  $setup demo jq namespaces python
   cargo fetch --locked
   # Most strangers have no cargo-nextest.
   tests/hostile-machine.sh make demo test HAS_NEXTEST=

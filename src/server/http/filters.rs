@@ -1,7 +1,7 @@
 //! Extracts the arguments of handlers from a request. Begin with [`Call`].
 //!
-//! [`ClientService`] adds [`Authorized`] to a request's extensions only after `auth` has checked the
-//! request. Handlers get the [`Service`] only from there, so no route can skip the checks.
+//! [`ClientService`] adds [`AuthorizedRequest`] to a request's extensions only after `auth` has
+//! checked it. Handlers get the [`Service`] only from there, so no route can skip the checks.
 
 use std::future::ready;
 
@@ -64,8 +64,11 @@ pub struct AdminRequest {
 pub fn allow(allowed: &'static str) -> BoxedFilter<()> {
     let check = move |method: Method| {
         let is_allowed = allowed.split(", ").any(|name| method == name);
-        let wrong_method = || warp::reject::custom(HttpError::WrongMethod { allowed });
-        ready(is_allowed.then_some(()).ok_or_else(wrong_method))
+        ready(if is_allowed {
+            Ok(())
+        } else {
+            Err(warp::reject::custom(HttpError::WrongMethod { allowed }))
+        })
     };
     warp::method().and_then(check).untuple_one().boxed()
 }
@@ -81,7 +84,7 @@ pub fn call() -> BoxedFilter<(Call,)> {
 
 /// What [`ClientService`] knows about a request that it has authorized.
 #[derive(Clone)]
-pub struct Authorized {
+pub struct AuthorizedRequest {
     pub connection: ClientService,
     /// The service, even while the node is paused.
     pub service: Service,
@@ -97,7 +100,7 @@ pub struct Call {
     pub method: Method,
     pub headers: HeaderMap,
     query: String,
-    pub authorized: Authorized,
+    pub authorized: AuthorizedRequest,
 }
 
 impl Call {

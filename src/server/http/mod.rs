@@ -44,7 +44,7 @@ use body::Upload;
 use bytes::Bytes;
 use error::HttpError;
 use failure_log::{FailureLog, RequestLabel, RouteLabel};
-use filters::Authorized;
+use filters::AuthorizedRequest;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Request, Uri};
@@ -219,7 +219,13 @@ impl ClientService {
         let requester = auth::requester(self, &head);
         let service = self.context.service.for_request(requester, clearance);
         let connection = self.clone();
-        head.extensions.insert(Authorized { connection, service, credential, by: token, upload });
+        head.extensions.insert(AuthorizedRequest {
+            connection,
+            service,
+            credential,
+            by: token,
+            upload,
+        });
         let request = Request::from_parts(head, String::new());
         let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
         Ok(response)

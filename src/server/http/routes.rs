@@ -13,7 +13,7 @@ use warp::filters::BoxedFilter;
 use warp::{Filter, Rejection, path};
 
 use super::error::HttpError;
-use super::filters::{Authorized, Call, allow, call};
+use super::filters::{AuthorizedRequest, Call, allow, call};
 use super::forms::{
     BatchForm, CapacityForm, CompareForm, DeliveryImageForm, EmbedForm, ExtractForm, ImageForm,
     MarkForm, RecipientsForm, TraceForm,
@@ -40,7 +40,7 @@ type Route = BoxedFilter<((&'static str, HttpResult),)>;
 pub static ROUTES: LazyLock<BoxedFilter<(Response,)>> = LazyLock::new(|| {
     let not_found = warp::any().map(|| (NO_ROUTE, Err(HttpError::NoSuchPath))).boxed();
     let routes = all().rfold(not_found, |later, route| route.or(later).unify().boxed());
-    let finish = |started, Authorized { connection, .. }, (route, result)| {
+    let finish = |started, AuthorizedRequest { connection, .. }, (route, result)| {
         connection.context.finish(route, result, started)
     };
     warp::any().map(clock::now).and(warp::ext::get()).and(routes).map(finish).boxed()
@@ -154,8 +154,10 @@ fn ledger_routes() -> Vec<Route> {
 fn node_routes() -> Vec<Route> {
     vec![
         route("events", GET_OR_HEAD, "cluster/events", async |[], call| {
-            let (service, query, permit) = (call.service()?, call.query()?, call.stream_permit()?);
-            let Authorized { connection, credential, .. } = call.authorized;
+            let service = call.service()?;
+            let query = call.query()?;
+            let permit = call.stream_permit()?;
+            let AuthorizedRequest { connection, credential, .. } = call.authorized;
             events::events(service, call.headers, query, permit, connection, credential).await
         }),
         route("history", GET_OR_HEAD, "cluster/history", async |[], call| {
@@ -205,8 +207,9 @@ fn node_routes() -> Vec<Route> {
 fn admin_routes() -> Vec<Route> {
     vec![
         route("ledger", GET, "admin/backup", async |[], call| {
-            let (query, permit) = (call.query()?, call.stream_permit()?);
-            let Authorized { service, connection, by, .. } = call.authorized;
+            let query = call.query()?;
+            let permit = call.stream_permit()?;
+            let AuthorizedRequest { service, connection, by, .. } = call.authorized;
             records::export(service, connection, by, call.headers, query, permit).await
         }),
         route("admin", POST, "admin/backup/restore", async |[], call| {
@@ -279,7 +282,7 @@ fn whole_path(pattern: &'static str) -> BoxedFilter<(Vec<String>,)> {
 }
 
 /// Labels the result of `handler`. Converts the rejection of a method into a result, so that warp
-/// tries no other route once the path has matched.
+/// tries no other route once the path has matched. Unlike [`route`], it is compiled only once.
 fn labelled(
     label: &'static str,
     arguments: BoxedFilter<(Vec<String>, Call)>,

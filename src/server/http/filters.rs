@@ -18,7 +18,7 @@ use warp::filters::BoxedFilter;
 use super::auth::Credential;
 use super::body::Upload;
 use super::error::HttpError;
-use super::forms::{FieldNames, field_names};
+use super::forms::field_names;
 use super::multipart::Fields;
 use super::{ClientService, HttpResult, request_id};
 use crate::scheduler::Requester;
@@ -163,7 +163,7 @@ impl Call {
 
     /// Reads a multipart form with the fields of `T`: see [`read_form`].
     pub async fn form<T: ToSchema>(&self) -> HttpResult<Fields> {
-        read_form(self.service_even_if_paused(), self.upload(), field_names::<T>()).await
+        read_form::<T>(&self.authorized.service, self.upload()).await
     }
 }
 
@@ -171,10 +171,11 @@ fn parse_json<T: DeserializeOwned>(body: &[u8]) -> HttpResult<T> {
     serde_json::from_slice(body).map_err(HttpError::invalid("body"))
 }
 
-/// Waits until the node has memory for the form, then reads it. `known` lists the allowed fields.
-pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> HttpResult<Fields> {
+/// Waits until the node has memory for the form, then reads it. It may have the fields of `T`.
+pub async fn read_form<T: ToSchema>(service: &Service, upload: Upload) -> HttpResult<Fields> {
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
-    let body = upload.read(&service, service.body_bytes_max() + FORM_OVERHEAD_BYTES).await?;
-    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    let body = upload.read(service, service.body_bytes_max() + FORM_OVERHEAD_BYTES).await?;
+    let names = field_names::<T>();
+    let known: Vec<&str> = names.iter().map(String::as_str).collect();
     Fields::parse(body, &boundary, &known).await
 }

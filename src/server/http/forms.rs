@@ -3,18 +3,13 @@
 
 #![expect(dead_code, reason = "only the derived schemas are used")]
 
-use std::sync::Arc;
-
 use stegcluster_api::record::{Recipient, Title};
 use stegcluster_types::{Background, CopyFormat, Metadata, Method, OutputFormat};
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
-/// The fields that a form accepts.
-pub type FieldNames = Arc<[String]>;
-
 /// Returns the property names in the schema of `T`.
-pub fn field_names<T: ToSchema>() -> FieldNames {
+pub fn field_names<T: ToSchema>() -> Vec<String> {
     let RefOr::T(Schema::Object(form)) = T::schema() else { unreachable!("a form is a struct") };
     form.properties.into_keys().collect()
 }

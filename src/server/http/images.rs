@@ -161,11 +161,11 @@ fn warning_header(response: &mut Response, warnings: &[Warning]) {
 pub async fn embed(
     service: Service,
     options: WriteOptions,
-    headers: HeaderMap,
+    headers: &HeaderMap,
     mut fields: Fields,
 ) -> HttpResult {
     let WriteOptions { id, min_durability, test_run, by } = options;
-    let representation = negotiate(&headers, &STEGO_FORMATS);
+    let representation = negotiate(headers, &STEGO_FORMATS);
     let as_json = representation.is_json();
     let robust = fields.flag("robust")?.unwrap_or(false);
     let request = EmbedRequest {
@@ -250,14 +250,14 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
         (status = 422),
     ),
 )]
-pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -> HttpResult {
+pub async fn extract(service: Service, headers: &HeaderMap, mut fields: Fields) -> HttpResult {
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase).await?;
     let ExtractResult { secret, name, mime, warning, memory } = extracted;
     let warnings: Vec<Warning> = warning.iter().map(Warning::from).collect();
     let request_id: RecordId = clock::uuid_v7().into();
-    if let Representation::Raw(_) = negotiate::<Format>(&headers, &[]) {
+    if let Representation::Raw(_) = negotiate::<Format>(headers, &[]) {
         let secret = reply::with_guard(secret, memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
@@ -322,14 +322,14 @@ pub async fn extract(service: Service, headers: HeaderMap, mut fields: Fields) -
 pub async fn mark(
     service: Service,
     options: WriteOptions,
-    headers: HeaderMap,
+    headers: &HeaderMap,
     mut fields: Fields,
 ) -> HttpResult {
     let WriteOptions { id, test_run: None, by, .. } = options else {
         let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
         return Err(HttpError::BadRequest(cause.into()));
     };
-    let representation = negotiate(&headers, &COPY_FORMATS);
+    let representation = negotiate(headers, &COPY_FORMATS);
     let as_json = representation.is_json();
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
@@ -450,8 +450,7 @@ impl TraceQuery {
 )]
 pub async fn trace(service: Service, query: TraceQuery, upload: Upload) -> HttpResult {
     let (image, originals) = if upload.boundary().is_some() {
-        let known = forms::field_names::<TraceForm>();
-        let mut fields = filters::read_form(service.clone(), upload, known).await?;
+        let mut fields = filters::read_form::<TraceForm>(&service, upload).await?;
         (fields.required("file")?, fields.files("original")?)
     } else {
         (upload.read(&service, service.body_bytes_max()).await?, Vec::new())

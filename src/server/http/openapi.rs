@@ -88,14 +88,14 @@ pub struct DescriptionQuery {
     method(get, head), path = "/openapi.json", tag = "Dashboard", params(DescriptionQuery),
     responses((status = 200, description = "OpenAPI 3.1.", body = Object), (status = 304)),
 )]
-pub async fn openapi(service: Service, headers: HeaderMap, query: DescriptionQuery) -> HttpResult {
+pub async fn openapi(service: Service, headers: &HeaderMap, query: DescriptionQuery) -> HttpResult {
     static FULL_GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| gzip(&description()));
     static FULL: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &FULL_GZIP));
     static PUBLIC_GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| gzip(&public_description()));
     static PUBLIC: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &PUBLIC_GZIP));
     let file: &Asset = if query.internal { &FULL } else { &PUBLIC };
     let policy = origin::content_security_policy(service.scheme());
-    dashboard::serve(file, &dashboard::etag(std::slice::from_ref(file)), &headers, policy)
+    dashboard::serve(file, &dashboard::etag(std::slice::from_ref(file)), headers, policy)
 }
 
 fn gzip(description: &Value) -> Vec<u8> {

@@ -60,19 +60,19 @@ fn image_routes() -> Vec<Route> {
             embed(
                 call.service()?,
                 call.write_options()?,
-                call.headers.clone(),
+                &call.headers,
                 call.form::<EmbedForm>().await?,
             )
             .await
         }),
         route("api_extract", POST, "api/v1/extract", async |[], call| {
-            extract(call.service()?, call.headers.clone(), call.form::<ExtractForm>().await?).await
+            extract(call.service()?, &call.headers, call.form::<ExtractForm>().await?).await
         }),
         route("api_mark", POST, "api/v1/mark", async |[], call| {
             mark(
                 call.service()?,
                 call.write_options()?,
-                call.headers.clone(),
+                &call.headers,
                 call.form::<MarkForm>().await?,
             )
             .await
@@ -199,7 +199,7 @@ fn node_routes() -> Vec<Route> {
             dashboard::file(name, call.service()?, call.headers).await
         }),
         route("dashboard", GET_OR_HEAD, "openapi.json", async |[], call| {
-            openapi::openapi(call.service()?, call.headers.clone(), call.query()?).await
+            openapi::openapi(call.service()?, &call.headers, call.query()?).await
         }),
     ]
 }

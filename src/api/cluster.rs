@@ -89,16 +89,13 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
     /// True if the node at a peer's address refuses this one. `warnings` says why.
-    #[serde(default)]
     pub refused: bool,
     /// True if the ledger and the watermark key are deleted when the cluster stops, as with `serve
     /// --local` without `--data-dir`.
-    #[serde(default)]
     pub temporary: bool,
     /// The authentication that this node requires.
     pub access: AuthMode,
     /// True if this node runs with `--open`, so that anybody may read records, mark and trace.
-    #[serde(default)]
     pub open: bool,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
@@ -215,7 +212,6 @@ pub struct NodeStatus {
     /// How many entries the node is behind the highest commit index known in the cluster.
     pub lag: u64,
     /// How much the node has received of a snapshot. 0 while it receives none.
-    #[serde(default)]
     pub snapshot_bytes: u64,
     /// Milliseconds since the last message from this node; 0 for the reporting node itself.
     #[schema(required)]
@@ -226,30 +222,24 @@ pub struct NodeStatus {
     pub rtt_ms: Option<f64>,
     /// What the reporting node has measured on its link to this node. Null for the reporting node
     /// itself, and before the first measurement.
-    #[serde(default)]
     #[schema(required)]
     pub link: Option<LinkStatus>,
     /// Why the last request to this node's Raft port failed.
     #[schema(required)]
     pub last_error: Option<String>,
     /// The kind of `last_error`.
-    #[serde(default)]
     #[schema(required)]
     pub link_failure: Option<LinkFailure>,
     /// True if the reporting node cannot reach this node, but still gets requests from it.
-    #[serde(default)]
     pub sends_requests: bool,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
     /// The positions of the newest entries of the node's log, oldest first. An entry is committed
     /// if its index is at most `commit`.
-    #[serde(default)]
     pub log_tail: Vec<LogPosition>,
     /// The faults from `/admin/faults` that are in effect on the node.
-    #[serde(default)]
     pub faults: Vec<FaultAction>,
     /// The peers whose traffic the fault `isolate` drops on the node, each with the direction.
-    #[serde(default)]
     #[schema(value_type = BTreeMap<String, Direction>)]
     pub cut_links: BTreeMap<NodeName, Direction>,
     /// If the node has no quorum: which voters denied it a vote or a pre-vote in the present
@@ -280,7 +270,6 @@ pub struct NodeStatus {
     /// Records of benchmarks and drills that are not deleted yet. They are not in `records`.
     pub test_records: u64,
     /// Which references the node lacks. Null if it keeps none, or has not counted them yet.
-    #[serde(default)]
     #[schema(required)]
     pub references: Option<ReferenceStatus>,
     /// The last hash in the ledger's hash chain. Nodes with the same number of records must have
@@ -299,7 +288,6 @@ pub struct NodeStatus {
     pub qps_1m: f64,
     /// Client requests per second, averaged over the last five seconds. Null if the node does not
     /// report it.
-    #[serde(default)]
     #[schema(required)]
     pub qps_5s: Option<f64>,
     /// 95th percentile of the duration of client requests in the last minute, in milliseconds.

@@ -38,7 +38,6 @@ pub struct ForgetResponse {
     pub erased: Option<Recipient>,
     /// If the name fits several people, nothing is erased, and this lists up to 100 of them. Repeat
     /// the request with one of these texts.
-    #[serde(default)]
     pub namesakes: Vec<String>,
     /// The number of records that had this recipient.
     pub recipients: u64,
@@ -58,6 +57,5 @@ pub struct ForgetResponse {
     #[serde(default)]
     pub similar_recipients: Vec<RecordId>,
     /// True if there are more spellings than `similar` lists.
-    #[serde(default)]
     pub more_similar: bool,
 }

@@ -74,7 +74,6 @@ pub struct TraceResponse {
     /// name come first.
     pub findings: Vec<Finding>,
     /// True if the copies that were found fill nearly all of the traced file.
-    #[serde(default)]
     pub explained: bool,
     /// Present if another trace could say more, about a finding or about a file without any.
     #[serde(

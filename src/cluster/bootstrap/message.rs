@@ -89,7 +89,6 @@ pub struct HelloResponse {
     /// All nodes in the node's configuration, itself included.
     pub configured: BTreeSet<NodeName>,
     /// True if the node runs with `--tokens`.
-    #[serde(default)]
     pub has_tokens: bool,
     /// Set once the node belongs to a cluster.
     pub cluster: Option<ClusterUuid>,
@@ -114,7 +113,6 @@ pub struct JoinRequest {
     /// The `cluster` setting.
     pub cluster_name: String,
     /// True if the node runs with `--tokens`.
-    #[serde(default)]
     pub has_tokens: bool,
     /// The cluster and the Raft id that the data directory had before it became corrupt.
     pub former: Option<(ClusterUuid, RaftId)>,

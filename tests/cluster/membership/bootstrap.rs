@@ -124,7 +124,7 @@ fn listed_node_that_is_no_founder_needs_a_credential() {
     let instance = DataDir::peek(&cluster.nodes[2].data_dir).unwrap().unwrap().instance;
     let request = json!({
         "name": "n1", "instance": instance, "http_addr": addr, "raft_addr": addr,
-        "cluster_name": "stegcluster",
+        "cluster_name": "stegcluster", "has_tokens": false,
     });
     for member in &cluster.nodes[..2] {
         let call = |path: &'static str, body: &Value| {

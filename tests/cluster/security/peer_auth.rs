@@ -153,6 +153,7 @@ fn join_request(node: &str, status: &ClusterStatus) -> Value {
     serde_json::json!({
         "name": node, "instance": "00000000-0000-4000-8000-000000000000",
         "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2", "cluster_name": status.cluster_name,
+        "has_tokens": false,
     })
 }
 

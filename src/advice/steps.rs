@@ -47,6 +47,12 @@ pub(crate) fn describe(step: &Step, runner: Runner) -> String {
             "as a member of the group `stegcluster`, or with sudo".to_owned()
         }
         (Step::ActAsAdmin, Container) => "in the node's container".to_owned(),
+        (Step::ShowStatus, _) => "run `stegcluster status`".to_owned(),
+        (Step::RescueLedger, _) => {
+            "run `stegcluster backup create --out saved.jsonl` on its machine, and then see \
+             \"Missing files\" in repair.md"
+                .to_owned()
+        }
         (Step::ShowLink, Terminal | Systemd) => format!(
             "run `stegcluster status` in a terminal on the node's machine, {}",
             describe(&Step::ActAsAdmin, runner)

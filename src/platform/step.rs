@@ -158,6 +158,10 @@ pub enum Step {
     RestoreBackup(NodeRef),
     /// Run a command as somebody to whom the node gives its token. Completes "run the command".
     ActAsAdmin,
+    /// Look at the status of the cluster.
+    ShowStatus,
+    /// Save the ledger of a node that has lost its files.
+    RescueLedger,
     /// Get the link to the dashboard, with the node's token.
     ShowLink,
 }

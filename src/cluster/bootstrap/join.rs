@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools as _;
+use stegcluster_platform::step::Step;
 
 use super::BootstrapError;
 use super::message::{HELLO, HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
@@ -58,11 +59,10 @@ pub async fn request_raft_id(
 }
 
 fn no_leader() -> BootstrapError {
-    BootstrapError::Rejected(
-        "no node knows a leader, so too few members may run; to see why, run `stegcluster status` \
-         on a member"
-            .into(),
-    )
+    BootstrapError::Rejected(format!(
+        "no node knows a leader, so too few members may run; to see why, {} on a member",
+        Step::ShowStatus
+    ))
 }
 
 /// Returns one error for the addresses at which no member responded. Whoever refuses the handshake

@@ -110,8 +110,8 @@ pub enum Change {
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ChangeError {
     #[error(
-        "{0} is not a member of this cluster, and is not invited; to see the members, run \
-         `stegcluster status`"
+        "{0} is not a member of this cluster, and is not invited; to see the members, {show}",
+        show = Step::ShowStatus
     )]
     Unknown(NodeName),
     #[error("{0} was removed from this cluster; to admit it, {add}", add = Step::Add(.0.clone()))]

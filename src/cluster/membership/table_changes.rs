@@ -9,6 +9,7 @@ use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::{Invitation, InvitationTerms};
 use stegcluster_platform::clock::Instant;
+use stegcluster_platform::step::Step;
 use tokio::sync::watch;
 
 use crate::ledger::Command;
@@ -48,7 +49,8 @@ pub enum MembersError {
     QuorumLoss { name: NodeName, voters: usize, alive: usize },
     #[error(
         "{name} is removed, but the voters that respond cannot do without it yet; the leader \
-         finishes the removal by itself. To watch that, run `stegcluster status`"
+         finishes the removal by itself. To watch that, {}",
+        Step::ShowStatus
     )]
     RemovalPending { name: NodeName },
     #[error("the leader cannot leave: {0}")]

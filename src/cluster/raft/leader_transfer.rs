@@ -15,6 +15,7 @@ use stegcluster_api::admin::TransferReport;
 use stegcluster_api::ident::{LogPosition, NodeName, Term};
 use stegcluster_config::Timings;
 use stegcluster_platform::clock;
+use stegcluster_platform::step::Step;
 
 use super::Consensus;
 use super::types::position;
@@ -76,7 +77,11 @@ pub enum TransferError {
     Ineligible { name: NodeName, cause: String },
     #[error("{target} did not take over in time; {leader} leads term {term} instead")]
     OtherLeader { target: NodeName, leader: NodeName, term: Term },
-    #[error("no other node took over within {} ms; to see who leads, run `stegcluster status`", .0.as_millis())]
+    #[error(
+        "no other node took over within {} ms; to see who leads, {}",
+        .0.as_millis(),
+        Step::ShowStatus
+    )]
     Timeout(Duration),
     #[error("consensus has stopped: {0}")]
     Stopped(String),

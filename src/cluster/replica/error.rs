@@ -52,8 +52,8 @@ pub enum NodeError {
     /// The node's files were deleted or replaced. It keeps running, for a backup.
     #[error(
         "{cause} while this node was running, so it acknowledges nothing more; do not stop it \
-         yet, because it may have the only copy of some records. First run `stegcluster backup \
-         create --out saved.jsonl` on its machine, and then see \"Missing files\" in repair.md"
+         yet, because it may have the only copy of some records. First {}",
+        Step::RescueLedger
     )]
     MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.

@@ -1,4 +1,4 @@
-//! The JSON types of the client API, the ledger's record, names and limits.
+//! The JSON that clients see, with its limits and the rules that derive one field from others.
 //!
 //! The server and our own client share them, so that both always agree. Nothing here does I/O,
 //! reads a clock or draws random numbers. Begin with [`record::Record`].

@@ -110,14 +110,17 @@ impl Call {
         Ok(self.service_even_if_paused())
     }
 
+    /// Returns the service for a route that must work during the fault `pause`.
     pub fn service_even_if_paused(&self) -> Service {
         self.authorized.service.clone()
     }
 
+    /// Returns the arguments of an admin handler, which also works while the node is paused.
     pub fn admin(&self) -> AdminRequest {
         AdminRequest { service: self.service_even_if_paused(), by: self.authorized.by.clone() }
     }
 
+    /// Returns the unread body.
     pub fn upload(&self) -> Upload {
         self.authorized.upload.clone()
     }
@@ -137,6 +140,7 @@ impl Call {
         serde_urlencoded::from_str(&self.query).map_err(HttpError::invalid("the query"))
     }
 
+    /// Parses the headers of a write. Rejects invalid ones with 400.
     pub fn write_options(&self) -> HttpResult<WriteOptions> {
         let headers = &self.headers;
         let id = request_id::record_id(headers)?;

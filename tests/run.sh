@@ -34,12 +34,10 @@ guide_tests=(deployment_guide::nodes_with_a_list deployment_guide::commands guid
 # This test needs packages from PyPI.
 python_test=reader::independent_reader
 
-# The simulation compiles `platform`, `config` and `cluster` again. Two are worth optimising.
+# The simulation spends its time in these crates, so it compiles them again, with optimisation.
 simulation_flags=(--features stegcluster-cluster/simulation --test sim)
-for crate in platform cluster; do
-  for setting in opt-level=2 incremental=true codegen-units=256; do
-    simulation_flags+=(--config "profile.dev.package.stegcluster-$crate.$setting")
-  done
+for crate in stegcluster-{types,api,config,platform,cluster} hyper openraft tokio-util tracing; do
+  simulation_flags+=(--config "profile.dev.package.$crate.opt-level=2")
 done
 
 everyday() {

@@ -131,7 +131,12 @@ have_kubernetes() (
 # Only apt has a known package for it.
 lacks_webkit() { have apt-get && ! { have WebKitWebDriver && have Xvfb; }; }
 
-have_browser() { have_nginx && have_chromium && ! lacks_webkit; }
+# Debian has Chromium also without its user interface. That opens a page in a third of the CPU time.
+lacks_headless_shell() {
+  ! have chromium-headless-shell && apt-cache show chromium-headless-shell >/dev/null 2>&1
+}
+
+have_browser() { have_nginx && have_chromium && ! lacks_headless_shell && ! lacks_webkit; }
 
 rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$project/Cargo.toml")
 
@@ -263,6 +268,7 @@ install_browser() {
   wanted=""
   have_nginx || wanted="$wanted nginx"
   have_chromium || wanted="$wanted chromium"
+  ! lacks_headless_shell || wanted="$wanted chromium-headless-shell"
   ! lacks_webkit || wanted="$wanted webkit2gtk-driver xvfb"
   # shellcheck disable=SC2086 # a list of words, here and below
   find_manager $wanted

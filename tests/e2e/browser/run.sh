@@ -23,7 +23,7 @@ have node || skip e2e/browser 'There is no node; install Node 26 or newer from h
 [ "$(node -p 'process.versions.node.split(".")[0]')" -ge 26 ] || skip e2e/browser "Node 26 or newer is needed, this is $(node --version)."
 
 chromium=${CHROMIUM:-}
-for name in chromium chromium-browser google-chrome-stable google-chrome; do
+for name in chromium-headless-shell chromium chromium-browser google-chrome-stable google-chrome; do
   [ -n "$chromium" ] || chromium=$(command -v "$name" || true)
 done
 [ -n "$chromium" ] || skip e2e/browser 'There is no Chromium; set CHROMIUM=/path/to/it.'

@@ -235,11 +235,13 @@ impl NameScan {
     }
 
     /// Returns true if `other` may be another spelling of the recipient. Two recorded addresses
-    /// are two people, but an unknown one may be mistyped or new.
+    /// are two people. A text that no record has may be mistyped, or have words around the name.
     fn may_be_same(&self, other: &Recipient) -> bool {
+        if !self.is_recorded {
+            return self.search.resembles(other) || NameSearch::new(other).resembles(&self.name);
+        }
         let addresses = self.person.address.as_ref().zip(other.person().address);
-        let is_other_person =
-            self.is_recorded && addresses.is_some_and(|(own, others)| *own != others);
+        let is_other_person = addresses.is_some_and(|(own, others)| *own != others);
         !is_other_person && self.search.resembles(other)
     }
 }
@@ -354,6 +356,24 @@ mod tests {
             assert_eq!(erase_beside(name, other, "a.png").await, (0, 1), "{name} in {other}");
         }
         assert_eq!(erase_beside("client-1", "client-10", "a.png").await, (0, 0));
+    }
+
+    #[tokio::test]
+    async fn recipient_within_an_unknown_text_is_reported() {
+        let eva = "Eva Falk <eva@e.example>";
+        for text in [
+            "Eva Falk <eva@e,example>",
+            "Eva Falk <eva.e.example>",
+            "Eva Falk <eva@e.example",
+            "Eva Falk <eva@e.example>,",
+            "Eva Falk eva@e.example",
+            "Falk, Eva (eva@x.example)",
+            "mailto:eva@e.example",
+            "Dr. Eva Falk",
+        ] {
+            assert_eq!(erase_beside(text, eva, "a.png").await, (0, 1), "{text}");
+        }
+        assert_eq!(erase_beside("Eva Falkner", eva, "a.png").await, (0, 0));
     }
 
     #[tokio::test]

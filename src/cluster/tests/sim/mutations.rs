@@ -16,12 +16,13 @@ use crate::schedule::FaultMix;
 /// Maximum number of seeds to try per bug.
 const SEEDS_MAX: usize = 1000;
 
-/// The seed at which the search for `bug` starts. Few schedules expose the bug that is named here,
-/// so its search skips the seeds that are known to miss it. Update the number if the search
+/// The seed at which the search for `bug` starts. Few schedules expose the bugs that are named
+/// here, so their searches skip the seeds that are known to miss them. Update a number if its search
 /// becomes slow.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::CountUnsyncedEntries => 89,
+        Bug::CountUnsyncedEntries => 126,
+        Bug::ReadWithoutIndex => 17,
         _ => 1,
     }
 }

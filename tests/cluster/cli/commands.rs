@@ -33,7 +33,9 @@ fn examples(command: &clap::Command) -> BTreeSet<String> {
     let join_lines = |help: String| help.replace("\\\n", "").replace("&&\n", "&&");
     let helps: Vec<String> =
         helps.iter().flatten().map(|help| join_lines(help.to_string())).collect();
-    let own = helps.iter().flat_map(|help| help.lines().skip(1)).map(|line| line.trim().to_owned());
+    let sections = helps.iter().flat_map(|help| help.split("\n\n"));
+    let own = sections.filter_map(|section| section.strip_prefix("Examples:\n"));
+    let own = own.flat_map(str::lines).map(|line| line.trim().to_owned());
     own.chain(command.get_subcommands().flat_map(examples)).collect()
 }
 
@@ -42,6 +44,7 @@ fn examples(command: &clap::Command) -> BTreeSet<String> {
 fn every_example_of_every_help_runs() {
     on_machines(1, &["script"], |machines| {
         let examples = Vec::from_iter(examples(&stegcluster::reference::public_command()));
+        assert!(examples.len() > 80, "{examples:?}");
         let list = machines.home("n1").join("examples");
         fs::write(&list, examples.join("\n")).unwrap();
         let root = env!("CARGO_MANIFEST_DIR");

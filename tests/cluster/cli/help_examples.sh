@@ -57,6 +57,7 @@ has_own_nodes() {
   case $1 in
     *--print-config) false ;;
     *' serve'* | *' stop'* | *' members '* | *' recover '* | *' start-over'* | *--ca\ * | *--local\ *) true ;;
+    *' init'* | *' use'*) true ;;
     *) false ;;
   esac
 }
@@ -86,7 +87,8 @@ run() {
     *' recover '*) start_cluster; stop_all; export STEGCLUSTER_DATA_DIR=data/n1 ;;
     *' stop') start --init; await stegcluster status ;;
     *' stop '*) start_cluster ;;
-    *' start-over') begin_ledger ;;
+    *' start-over' | *' use') begin_ledger ;;
+    *' use '*) start_cluster; stop_all ;;
     *--ca\ *) start_with_tls ;;
     *'members invite') start_cluster; example+=' n4' ;;
     *'members remove'* | *'members invite'*) start_cluster ;;

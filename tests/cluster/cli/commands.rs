@@ -211,7 +211,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.check("n1", "stegcluster kill-leader", 0, &["writes resume"]);
         machines.check("n1", drill, 0, &["target: cluster", "PASS", "on 4 nodes"]);
         machines.check("n1", "stegcluster kill-leader", 0, &["writes resume"]);
-        machines.check("n1", drill, 1, &["would lose its quorum", "hint: to start n"]);
+        machines.wait("n1", drill, 1, &["would lose its quorum", "hint: to start n"]);
         machines.check("n1", &format!("{drill} --allow-outage"), 0, &["PASS", "on 3 nodes"]);
         machines.check(
             "n1",

@@ -128,11 +128,12 @@ fn assert_four_tests_pass(network: Network) {
         machines.wait_logged(&["discovered peer n1", "discovered peer n3", "became LEADER"]);
 
         let old = kill_leader_under_load(machines);
-        // Another fault would break the quorum.
+        // Another fault would break the quorum. On a busy machine, a request to the killed node may
+        // time out before it is refused, and the hint then makes no guess.
         let start = format!("hint: to start {old}");
         let [other, _] = peers_of(old);
-        machines.check(other, "stegcluster failover-drill", 1, &["target: cluster", &start]);
-        machines.check(other, "stegcluster kill-leader", 1, &["lose its quorum", &start]);
+        machines.wait(other, "stegcluster failover-drill", 1, &["target: cluster", &start]);
+        machines.wait(other, "stegcluster kill-leader", 1, &["lose its quorum", &start]);
         machines.start_listed_node(old);
 
         assert_five_failovers_pass(machines);

@@ -17,8 +17,8 @@ use crate::schedule::FaultMix;
 const SEEDS_MAX: usize = 1000;
 
 /// The seed at which the search for `bug` starts. Few schedules expose the bugs that are named
-/// here, so their searches skip the seeds that are known to miss them. Update a number if its search
-/// becomes slow.
+/// here, so their searches skip the seeds that are known to miss them. Update a number if its
+/// search becomes slow.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::CountUnsyncedEntries => 126,

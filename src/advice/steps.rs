@@ -9,6 +9,9 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::shell_word;
 use stegcluster_platform::step::{ANY_NAME, NodeRef, PACKAGE_CONFIG, PACKAGE_HOME, Runner, Step};
 
+const RESCUE_LEDGER: &str = "run `stegcluster backup create --out saved.jsonl` on its machine, and \
+                             then see \"Missing files\" in repair.md";
+
 /// Returns the file with the package's settings for the node `name` alone.
 fn variables_file(name: &str) -> String {
     format!("/etc/stegcluster/{name}.env")
@@ -48,11 +51,7 @@ pub(crate) fn describe(step: &Step, runner: Runner) -> String {
         }
         (Step::ActAsAdmin, Container) => "in the node's container".to_owned(),
         (Step::ShowStatus, _) => "run `stegcluster status`".to_owned(),
-        (Step::RescueLedger, _) => {
-            "run `stegcluster backup create --out saved.jsonl` on its machine, and then see \
-             \"Missing files\" in repair.md"
-                .to_owned()
-        }
+        (Step::RescueLedger, _) => RESCUE_LEDGER.to_owned(),
         (Step::ShowLink, Terminal | Systemd) => format!(
             "run `stegcluster status` in a terminal on the node's machine, {}",
             describe(&Step::ActAsAdmin, runner)
